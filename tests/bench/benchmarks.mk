@@ -1,5 +1,5 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
-.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
+.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-streams bench-connect bench-http-sink bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
 	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule
 
@@ -61,6 +61,9 @@ bench-streams: setup ## Streams beside Bytewax, Quix Streams and Faust (FILE, RO
 
 bench-connect: setup ## Memory of idle connectors, and the pause when a worker fails
 	$(BIN)/python -m tests.bench.connect
+
+bench-http-sink: setup ## The http sink into ClickHouse, beside curl; needs Debian's apt-get
+	$(BIN)/python -m tests.bench.http_sink
 
 bench-postgres: setup ## The postgres source beside pg_recvlogical, and the sql sink
 	tests/connectors/servers.sh postgresql

@@ -28,6 +28,7 @@ SIZES = {
         {"LONE_RECORDS": 10, "SINGLE_JOBS": 20, "BACKLOG_MIB": 1},
     ),
     "bench.groups": ("--without-kafka", {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000}),
+    "bench.http_sink": ("", {"ROWS": 2_000, "ROUNDS": 1}),
     "bench.idle": ("--peers none", {"QUEUES": 2, "GROUPS": 1, "SETTLE_S": 0, "IDLE_S": 0.1}),
     "bench.instructions.__main__": ("--rows kafka --peers none", {}),
     "bench.kafka_protocol": ("", {"LONE_RECORDS": 20, "LATENCY_S": 0.1, "IDLE_PARTITIONS": 2, "IDLE_S": 0.1}),

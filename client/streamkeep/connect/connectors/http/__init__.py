@@ -1,0 +1,1 @@
+"""The `http` sink, which posts records to a URL."""

@@ -1,0 +1,111 @@
+"""Posts to one URL within limits on time and memory, and describes failures without showing secrets."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+from base64 import b64encode
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import aclosing, asynccontextmanager
+from urllib.parse import unquote
+
+import httpx2
+
+from streamkeep.connect import Context, Refused, Unavailable
+from streamkeep.connect.connectors.http.responses import Response
+from streamkeep.connect.connectors.http.settings import Settings
+from streamkeep.connect.settings.secrets import HIDDEN
+from streamkeep_common.limits import KIB, MIB
+
+_CONTENT_TYPES = {"record": "application/json", "jsonl": "application/x-ndjson"}
+_KEPT_BYTES = 64 * KIB
+_MAX_RESPONSE_BYTES = 256 * MIB
+_SHOWN_CHARACTERS = 500
+_TOKEN = re.compile(r"[^\s/?&=;]{8,}")
+
+
+class Endpoint:
+    """The server of an `http` sink."""
+
+    def __init__(self, settings: Settings, context: Context) -> None:
+        url = httpx2.URL(settings.url)
+        self.origin = f"{url.scheme}://{url.netloc.decode()}"
+        """The part of the URL that is safe to show. A webhook's path is often its password."""
+        credentials = dict(settings.secret_headers)
+        if url.userinfo:
+            login = b64encode(f"{url.username}:{url.password}".encode()).decode()
+            credentials["Authorization"] = f"Basic {login}"
+        self._url = url.copy_with(userinfo=b"")
+        self._headers = httpx2.Headers({"User-Agent": "streamkeep", "Accept-Encoding": "identity"})
+        self._headers["Content-Type"] = _CONTENT_TYPES[settings.format]
+        self._headers.update(settings.headers | credentials)
+        self._timeout_s = settings.timeout_s
+        self._redact = context.redact
+        self._tokens = _possible_secrets(url, credentials.values())
+        self._tls = _tls_context(settings.ca_file, context) if url.scheme == "https" else None
+        # Unlike the library's client, its transport logs no URL, keeps no cookie and follows no redirect.
+        self._transport = httpx2.AsyncHTTPTransport(verify=self._tls or True)
+
+    async def aclose(self) -> None:
+        await self._transport.aclose()
+
+    async def check_connection(self) -> None:
+        """Connect and verify the certificate, without sending a request."""
+        host, port = self._url.raw_host.decode(), self._url.port or (443 if self._tls else 80)
+        async with self._attempt():
+            _, writer = await asyncio.open_connection(host, port, ssl=self._tls)
+            writer.transport.abort()
+
+    async def post(self, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Send one request. Raises Unavailable unless a complete response arrives in time."""
+        request = httpx2.Request("POST", self._url, headers=self._headers, content=body)
+        request.headers.update(headers)
+        async with self._attempt(), aclosing(await self._transport.handle_async_request(request)) as response:
+            kept = b""
+            async for chunk in response.aiter_raw():
+                kept += chunk[: _KEPT_BYTES - len(kept)]
+                if response.num_bytes_downloaded > _MAX_RESPONSE_BYTES:
+                    raise httpx2.ReadError(f"the response exceeds {_MAX_RESPONSE_BYTES // MIB} MiB")
+            return Response(response.status_code, dict(response.headers), kept.decode(errors="replace"))
+
+    def describe(self, response: Response) -> str:
+        status = f"{response.status} {httpx2.codes.get_reason_phrase(response.status)}".strip()
+        return f"{self.origin} answered {status}: {self._excerpt(response.text)}".removesuffix(": ")
+
+    @asynccontextmanager
+    async def _attempt(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                yield
+        except TimeoutError:
+            raise Unavailable(
+                f"{self.origin} did not complete its response within {self._timeout_s:g} s (see 'timeout_s')"
+            ) from None
+        except Exception as error:  # The runtime would blame a record for an error that it does not know.
+            cause = self._excerpt(str(error)) or type(error).__name__
+            raise Unavailable(f"the request to {self.origin} failed: {cause}") from None
+
+    def _excerpt(self, text: str) -> str:
+        """Return the beginning of a server's text, which may quote the request, as one printable line."""
+        text = self._redact(text)
+        for token in self._tokens:
+            text = text.replace(token, HIDDEN)
+        line = " ".join(text.split())[:_SHOWN_CHARACTERS]
+        return "".join(each if each.isprintable() else "?" for each in line)
+
+
+def _possible_secrets(url: httpx2.URL, credentials: Iterable[str]) -> list[str]:
+    """Return the parts of a request that could be secrets, longest first."""
+    in_url = _TOKEN.findall(f"{url.username} {url.raw_path.decode()}")
+    in_headers = [part for each in credentials for part in (*each.split()[1:], *_TOKEN.findall(each))]
+    return sorted({*in_url, *map(unquote, in_url), *in_headers}, key=len, reverse=True)
+
+
+def _tls_context(ca_file: str | None, context: Context) -> ssl.SSLContext:
+    if ca_file is None:
+        return httpx2.create_ssl_context()
+    try:
+        return ssl.create_default_context(cafile=context.policy.checked_file(ca_file))
+    except OSError as error:
+        raise Refused(f"setting 'ca_file': cannot read certificates from {ca_file}: {error}") from None

@@ -1,0 +1,53 @@
+"""Turns records into the bodies and idempotency keys of requests. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import deque
+from collections.abc import Sequence
+
+import msgspec
+
+from streamkeep.connect import Partition, Record, Rejected
+from streamkeep.connect.schemas import registry_hint
+
+_check_json = msgspec.json.Decoder(msgspec.Raw).decode
+_NOT_JSON = (msgspec.DecodeError, RecursionError)
+_LINE_BREAKS_TO_SPACES = bytes.maketrans(b"\r\n", b"  ")
+
+
+def idempotency_key(connector: str, partition: Partition, record: Record, index: int) -> str:
+    """Return a key that is the same whenever a connector sends this record, and differs for any other.
+
+    `index` counts the records that a transform has made from one. The timestamp tells records apart if a
+    cluster uses an offset again after a restore.
+    """
+    parts = connector, partition.topic_id, partition.number, record.offset, record.timestamp_ms, index
+    return hashlib.sha256("/".join(map(str, parts)).encode()).hexdigest()[:32]
+
+
+def json_lines(records: Sequence[Record]) -> bytes:
+    """Return one line for each record that is not a tombstone.
+
+    Raises Rejected for values that are not JSON, because a server could read one as several rows, or as the
+    beginning of the next row.
+    """
+    values = [each.value for each in records if each.value is not None]
+    try:
+        deque(map(_check_json, values), maxlen=0)
+    except _NOT_JSON:
+        bad = [at for at, each in enumerate(records) if each.value is not None and not _is_json(each.value)]
+        raise Rejected(f"the value is not JSON{registry_hint(records[bad[0]].value)}", *bad) from None
+    joined = b"".join(values)
+    if b"\n" in joined or b"\r" in joined:  # In valid JSON, they occur only between tokens.
+        values = [each.translate(_LINE_BREAKS_TO_SPACES) for each in values]
+    values.append(b"")
+    return b"\n".join(values)
+
+
+def _is_json(value: bytes) -> bool:
+    try:
+        _check_json(value)
+    except _NOT_JSON:
+        return False
+    return True

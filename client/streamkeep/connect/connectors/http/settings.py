@@ -1,0 +1,77 @@
+"""The settings of the `http` sink."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Annotated, Literal
+
+import httpx2
+from msgspec import Meta
+
+from streamkeep.connect import Secret
+from streamkeep.connect.connectors.http.responses import BadRecordRule
+from streamkeep.connect.schemas import RegistrySettings
+from streamkeep_common.limits import MIB
+
+_OWN_HEADERS = ("accept-encoding", "content-length", "idempotency-key", "transfer-encoding")
+_CREDENTIAL_HEADERS = ("authorization", "cookie", "proxy-authorization")
+
+
+@dataclass(kw_only=True)
+class Settings(RegistrySettings):
+    url: str
+    """The `http://` or `https://` URL to post to. `user:password@` in it is sent as Basic authentication."""
+    format: Literal["record", "jsonl"] = "record"
+    """`record` sends each value unchanged, in a request of its own. `jsonl` sends batches of JSON lines."""
+    headers: dict[str, str] = field(default_factory=dict)
+    """Headers for every request. The default `Content-Type` is `application/json`, or `application/x-ndjson`
+    for `jsonl`."""
+    secret_headers: dict[str, Secret] = field(default_factory=dict)
+    """Headers with credentials, such as `Authorization`."""
+    bad_records: list[BadRecordRule] = field(default_factory=list)
+    """The responses that reject a record; all other failures are retried. Each has a `status` or a list of
+    them, and can have two regular expressions: `text` is searched for in the body, and `header` must match a
+    whole `Name` or `Name: value`. The statuses 400 and 500 need one of the two."""
+    batch_records: Annotated[int, Meta(ge=1)] = 100_000
+    """With `jsonl`, a partition's batch is sent when it has this many records."""
+    batch_bytes: Annotated[int, Meta(ge=1, le=64 * MIB)] = 8 * MIB
+    """A batch is also sent when it reaches this size."""
+    batch_wait_s: Annotated[float, Meta(ge=0, le=3_600)] = 1
+    """A batch is also sent when it has waited this long."""
+    timeout_s: Annotated[float, Meta(gt=0, le=3_600)] = 30
+    """How long a request may take, from connecting to the end of the response."""
+    ca_file: str | None = None
+    """CA certificates to trust instead of the system's."""
+
+    def __post_init__(self) -> None:
+        names = ["authorization"] if _parsed(self.url).userinfo else []
+        for name, value in (*self.headers.items(), *self.secret_headers.items()):
+            _check_header(name, value)
+            if name.lower() in names:
+                raise ValueError(f"the header {name} is given twice, in 'headers', 'secret_headers' or 'url'")
+            if name in self.headers and name.lower() in _CREDENTIAL_HEADERS:
+                raise ValueError(f"headers: {name} holds a secret, so move it to 'secret_headers'")
+            names.append(name.lower())
+
+
+def _parsed(text: str) -> httpx2.URL:
+    """Parse a URL. The error does not quote it, because any part of it may be a secret."""
+    problem = "url: must be http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH, with %23 in place of any #"
+    try:
+        url = httpx2.URL(text)
+        has_address = url.host and (url.port is None or 0 < url.port < 2**16)
+    except (httpx2.InvalidURL, ValueError):
+        raise ValueError(problem) from None
+    if url.scheme not in ("http", "https") or not has_address or "#" in text:
+        raise ValueError(problem)
+    return url
+
+
+def _check_header(name: str, value: str) -> None:
+    if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII):
+        raise ValueError(f"{name!r} is not a valid name for a header")
+    if name.lower() in _OWN_HEADERS:
+        raise ValueError(f"the sink sets the header {name} itself; remove it from the settings")
+    if not (value.isascii() and value.isprintable()) or value != value.strip():
+        raise ValueError(f"the header {name} must be one line of ASCII text, without spaces at its ends")

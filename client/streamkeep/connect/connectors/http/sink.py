@@ -1,0 +1,133 @@
+"""The `http` connector class, which decides whether a failed request is repeated, split or rejected."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+
+from streamkeep.connect import Batching, Record, Rejected, Sink, Unavailable
+from streamkeep.connect.connectors.http.endpoint import Endpoint
+from streamkeep.connect.connectors.http.requests import idempotency_key, json_lines
+from streamkeep.connect.connectors.http.responses import TOO_LARGE, Response
+from streamkeep.connect.connectors.http.settings import Settings
+from streamkeep.connect.errors import TooSlow
+from streamkeep.connect.schemas import check_registry
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.retry import RetryPolicy
+
+_logger = get_logger(__name__)
+
+RETRY = RetryPolicy(first_wait_ms=250, max_wait_ms=2_000)
+_RETRIES = 4
+_MAX_WAIT_S = 60
+
+
+@dataclass(kw_only=True)
+class HttpSink(Settings, Sink):
+    """Posts records to a URL, one at a time or as batches of JSON lines, at least once."""
+
+    identity_settings = ("url",)
+    ignores_tombstones = True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._opened = AsyncExitStack()
+        self._has_responded = False
+        self._has_delivered = False
+
+    def batching(self) -> Batching:
+        if self.format == "record":
+            return Batching(max_records=1)  # Each is committed, so that a crash repeats only one.
+        return Batching(self.batch_records, self.batch_bytes, self.batch_wait_s)
+
+    async def open(self) -> None:
+        self._endpoint = await self._opened.enter_async_context(aclosing(Endpoint(self, self.context)))
+
+    async def close(self) -> None:
+        await self._opened.aclose()
+
+    async def check(self) -> None:
+        await check_registry(self, self.context)
+        async with aclosing(Endpoint(self, self.context)) as endpoint:
+            await endpoint.check_connection()
+        _logger.warning(
+            "%s: the server accepts connections. The URL's path and the credentials were not checked, "
+            "because a request could have effects",
+            self.context.name,
+        )
+
+    async def write(self, records: Sequence[Record]) -> None:
+        if self.format == "jsonl":
+            await self._write_lines(records)
+            return
+        assert self.context.partition is not None
+        for index, record in enumerate(records):
+            if record.value is not None:
+                key = idempotency_key(self.context.name, self.context.partition, record, index)
+                self._raise_unless_accepted(await self._post(record.value, {"Idempotency-Key": key}))
+
+    async def _write_lines(self, records: Sequence[Record]) -> None:
+        try:
+            body = json_lines(records)
+        except Rejected as error:
+            if self._has_delivered:
+                raise
+            # Without indexes, the records before a bad one are sent first. Otherwise, each attempt during
+            # an outage would write the same dead letters again.
+            raise Rejected(str(error)) from None
+        if not body:
+            return
+        response = await self._post(body, {})
+        if self._blames_record(response) and records[0].offset == records[-1].offset:
+            await self._confirm_blame(response)
+        self._raise_unless_accepted(response)
+        self._has_delivered = True
+
+    async def _confirm_blame(self, refusal: Response) -> None:
+        """Raise Unavailable if a batch without any record fails too, other than for being empty."""
+        response = await self._post(b"", {})
+        if self._blames_record(response):
+            raise Unavailable(
+                f"{self._endpoint.describe(refusal)}; no record is rejected, because the response to an "
+                "empty batch matches 'bad_records' too. Check 'url', or make 'bad_records' more specific"
+            )
+        if response.status not in (400, 411, 422):
+            self._raise_unless_accepted(response)
+
+    async def _post(self, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Send a request, and repeat it a few times if a server that has been working is busy.
+
+        The runtime retries all other failures by restarting the task. That alone would never finish the
+        search for a bad record if the server throttles every few requests.
+        """
+        clock, rng = self.context.client.clock, self.context.client.rng
+        response = await self._endpoint.post(body, headers)
+        for failures in range(_RETRIES if self._has_responded else 0):
+            if response.is_success or not response.is_temporary or self._blames_record(response):
+                break
+            wait_s = max(RETRY.wait_s(failures, rng), self._retry_after_s(response))
+            if wait_s > _MAX_WAIT_S:
+                break
+            problem = self._endpoint.describe(response)
+            _logger.warning("%s: %s; trying again in %.1f s", self.context.name, problem, wait_s)
+            await clock.sleep(wait_s)
+            response = await self._endpoint.post(body, headers)
+        self._has_responded = True
+        return response
+
+    def _raise_unless_accepted(self, response: Response) -> None:
+        if response.is_success:
+            return
+        problem = self._endpoint.describe(response)
+        if self._blames_record(response):
+            raise Rejected(problem)
+        kind = TooSlow if response.status == TOO_LARGE and not response.is_temporary else Unavailable
+        message = f"{problem}; {response.advice}" if response.advice else problem
+        raise kind(message, retry_after_s=self._retry_after_s(response))
+
+    def _blames_record(self, response: Response) -> bool:
+        return any(rule.matches(response) for rule in self.bad_records)
+
+    def _retry_after_s(self, response: Response) -> float:
+        return response.retry_after_s(self.context.client.clock.now_ms() / 1_000)

@@ -1,0 +1,275 @@
+"""The `http` sink against servers that misbehave. tests/connectors/http runs it against ClickHouse."""
+
+import asyncio
+import itertools
+import json
+import logging
+import ssl
+from base64 import b64encode
+from contextlib import asynccontextmanager
+from ipaddress import ip_address
+
+import pytest
+from cryptography import x509
+
+from streamkeep import Producer
+from streamkeep.connect import Refused, Unavailable
+from streamkeep.connect.connectors.http import endpoint, sink
+from streamkeep.connect.tasks import progress
+from streamkeep.connect.testing import check, kill_at_every_await, run_once, running
+from streamkeep_common.retry import RetryPolicy
+from streamkeep_local.certificates import Authority
+from tests.integration.connect import samples
+from tests.integration.connect.web_server import WebServer, response
+from tests.support.waiting import until
+
+both_formats = pytest.mark.parametrize("form", ["record", "jsonl"])
+NUMBERS = [str(each) for each in range(12)]
+_names = itertools.count()
+
+
+@pytest.fixture(autouse=True)
+def short_backoff(monkeypatch):
+    for module in (sink, progress):
+        monkeypatch.setattr(module, "RETRY", RetryPolicy(first_wait_ms=1, max_wait_ms=2))
+
+
+@pytest.fixture
+async def server():
+    async with WebServer().listening() as started:
+        yield started
+
+
+@pytest.fixture
+def http(server):
+    def http(topic, form="record", **config):
+        rules = [{"status": [400, 500], "text": "^bad row"}]
+        defaults = {"url": server.url, "format": form, "bad_records": rules, "batch_wait_s": 0}
+        common = {"name": f"http{next(_names)}", "connector": "http", "dead_letters": f"{topic}.dead"}
+        return common | {"topics": [topic], "config": defaults | config}
+
+    return http
+
+
+@pytest.fixture
+def dead(cluster):
+    async def dead(topic):
+        return [each.value.decode() for each in await cluster.records(f"{topic}.dead")]
+
+    return dead
+
+
+def refusing_negatives(request):
+    return response(500, "bad row") if b"-" in request.body else None
+
+
+async def hang(reader, _writer):
+    await reader.read()
+
+
+async def close_at_once(_reader, writer):
+    writer.close()
+
+
+async def close_midway(_reader, writer):
+    writer.write(response(200, "accepted")[:-3])
+
+
+def endless(beginning, piece, pause_s=0):
+    async def respond(_reader, writer):
+        writer.write(beginning)
+        while True:
+            writer.write(piece)
+            await writer.drain()
+            await asyncio.sleep(pause_s)
+
+    return respond
+
+
+@both_formats
+async def test_a_kill_at_every_await_loses_no_record(cluster, fill, server, http, form):
+    topic, server.fault, outcomes = await fill([1, -1, 2]), refusing_negatives, []
+
+    @asynccontextmanager
+    async def scenario():
+        server.lines, server.requests = [], []
+        yield (definition := http(topic, form))
+        outcomes.append(server.lines)
+        assert list(dict.fromkeys(server.lines)) == ["1", "2"]
+        letter = (await cluster.records(f"{topic}.dead"))[-1]
+        assert (letter.value, dict(letter.headers)["error.connector"].decode()) == (b"-1", definition["name"])
+        assert len({each.headers["Idempotency-Key"] for each in server.requests}) == (
+            3 if form == "record" else 1
+        )
+
+    assert await kill_at_every_await(cluster.bootstrap, scenario) > 10
+    assert any(len(each) > 2 for each in outcomes), "no kill fell between a request and its commit"
+
+
+@both_formats
+async def test_no_status_of_an_outage_or_a_wrong_setting_rejects_a_record(
+    cluster, fill, server, http, *, dead, form
+):
+    statuses = [301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 408, 413, 415, 422, 429, 500, 502, 503, 504]
+    definition = http(topic := await fill(NUMBERS), form)
+    for status in statuses:
+        page = response(status, "<html>Proxy</html>", f"Location: {server.url}/elsewhere")
+        server.fault = lambda _, page=page: page
+        with pytest.raises(Unavailable, match=f"answered {status}"):
+            await run_once(cluster.bootstrap, definition)
+    server.fault = lambda _: None
+    await run_once(cluster.bootstrap, definition)
+    assert (server.lines, await dead(topic)) == (NUMBERS, [])
+    assert {each.target for each in server.requests} == {"/"}
+
+
+FAULTS = {
+    "500": (response(500, "overloaded"), 20),
+    "hangs": (hang, 2),
+    "closes": (close_at_once, 4),
+    "closes midway": (close_midway, 4),
+    "is not HTTP": (b"SSH-2.0\r\n\r\n", 4),
+    "drips": (endless(b"HTTP/1.1 200 OK\r\n\r\n", b".", 0.01), 1),
+    "endless body": (endless(b"HTTP/1.1 500 X\r\n\r\n", b"bad row" * 9_000), 1),
+    "endless headers": (endless(b"HTTP/1.1 200 OK\r\n", b"A: b\r\n" * 1_000), 4),
+    "endless 100": (endless(b"", b"HTTP/1.1 100 Continue\r\n\r\n"), 1),
+}
+
+
+@both_formats
+@pytest.mark.parametrize("name", FAULTS)
+async def test_a_failing_server_costs_no_record(cluster, fill, server, http, *, dead, form, name):
+    topic, script = await fill(NUMBERS), iter([None, *itertools.repeat(*FAULTS[name])])
+    server.fault = lambda _: next(script, None)
+    async with running(cluster.bootstrap, http(topic, form, timeout_s=0.3, batch_records=5)):
+        await until(lambda: NUMBERS[-1] in server.lines)
+    assert (list(dict.fromkeys(server.lines)), await dead(topic)) == (NUMBERS, [])
+
+
+async def test_an_endless_response_is_cut_off_by_its_size(cluster, fill, server, http, monkeypatch):
+    monkeypatch.setattr(endpoint, "_MAX_RESPONSE_BYTES", 2**20)
+    server.fault = lambda _: endless(b"HTTP/1.1 200 OK\r\n\r\n", b"." * 65_536)
+    with pytest.raises(Unavailable, match="exceeds 1 MiB"):
+        await run_once(cluster.bootstrap, http(await fill([1])))
+
+
+@both_formats
+async def test_bad_records_are_found_although_every_other_request_is_throttled(
+    cluster, fill, server, http, *, dead, form
+):
+    topic, script = await fill([-1, *NUMBERS, -2]), itertools.cycle([None, response(429)])
+    server.fault = lambda request: next(script) or refusing_negatives(request)
+    await run_once(cluster.bootstrap, http(topic, form))
+    assert (server.lines, await dead(topic)) == (NUMBERS, ["-1", "-2"])
+
+
+async def test_retry_after_sets_both_short_and_long_waits(cluster, fill, server, http, caplog):
+    script = iter([None, response(429, "", "Retry-After: 1"), response(500, "bad row", "Retry-After: 900")])
+    server.fault = lambda _: next(script)
+    async with running(cluster.bootstrap, http(await fill([1, 2]))) as run:
+        await run.wait_for("retrying")
+    assert "again in 1.0 s" in caplog.text
+    assert "again in 900.0 s" in caplog.text
+
+
+async def test_a_rule_that_every_request_matches_rejects_nothing(cluster, fill, server, http, dead):
+    topic, server.fault = await fill(NUMBERS), lambda _: response(400, "bad row")
+    with pytest.raises(Unavailable, match="an empty batch matches"):
+        await run_once(cluster.bootstrap, http(topic, "jsonl"))
+    assert await dead(topic) == []
+
+
+async def test_a_server_may_refuse_empty_batches(cluster, fill, server, http, dead):
+    server.fault = lambda request: refusing_negatives(request) if request.body else response(400, "no data")
+    await run_once(cluster.bootstrap, http(topic := await fill([1, -1, 2]), "jsonl"))
+    assert (server.lines, await dead(topic)) == (["1", "2"], ["-1"])
+
+
+async def test_a_large_batch_is_split_and_retries_repeat_no_finished_part(cluster, fill, server, http, dead):
+    definition = http(topic := await fill([*NUMBERS, 10**30, 12]), "jsonl")
+    server.fault = lambda request: response(413) if len(request.body) > 10 else None
+    for _ in range(3):
+        with pytest.raises(Unavailable, match=r"413.*bad_records"):
+            await run_once(cluster.bootstrap, definition)
+    definition["config"]["bad_records"] = [{"status": 413}]
+    await run_once(cluster.bootstrap, definition)
+    assert (server.lines, await dead(topic)) == ([*NUMBERS, "12"], [str(10**30)])
+
+
+async def test_each_record_is_one_line_or_one_dead_letter_even_after_an_outage(
+    cluster, fill, server, http, dead
+):
+    bad = ["1\n2", '{"a":', "", "text"]
+    definition = http(topic := await fill([bad[0], '{\r\n"a": 1}\n', *bad[1:], 2]), "jsonl")
+    script = iter([response(503)] * 2)
+    server.fault = lambda _: next(script, None)
+    async with running(cluster.bootstrap, definition):
+        await until(lambda: "2" in server.lines)
+    assert (list(map(json.loads, server.lines)), await dead(topic)) == ([{"a": 1}, 2], bad)
+
+
+async def test_without_dead_letters_a_bad_record_stops_the_task(cluster, fill, server, http):
+    server.fault = refusing_negatives
+    with pytest.raises(Refused, match=r"offset 1 of .* bad row"):
+        await run_once(cluster.bootstrap, http(await fill([1, -1, 2]), "jsonl") | {"dead_letters": ""})
+    assert server.lines == ["1"]
+
+
+@both_formats
+async def test_only_values_reach_the_server(cluster, server, http, form):
+    topic = await cluster.topic(partitions=1)
+    async with Producer(cluster.bootstrap) as producer:
+        await producer.send(topic, None, key=b"deleted")
+        await producer.send(topic, b"1", key=b"\r\nmine: 1", headers={"Host": b"mine", "mine": b"1"})
+    await run_once(cluster.bootstrap, http(topic, form, headers={"content-type": "text/plain"}))
+    (request,) = server.requests
+    assert "mine" not in f"{request.target} {request.headers}"
+    assert request.headers.get_all("Content-Type") == ["text/plain"]
+
+
+async def test_records_that_transforms_merge_or_multiply_have_different_keys(cluster, fill, server, http):
+    topics = [await cluster.topic(settings={"retention_ms": "-1"}) for _ in range(2)]
+    for topic in topics:
+        await fill([0], topic, timestamps_ms=1_700_000_000_000)
+    transforms = [f"{samples.__name__}:doubled", {"type": "route", "topic": "one"}]
+    await run_once(cluster.bootstrap, http(topics[0]) | {"topics": topics, "transform": transforms})
+    assert len({each.headers["Idempotency-Key"] for each in server.requests}) == 4
+
+
+async def test_secrets_that_a_server_quotes_are_shown_nowhere(
+    cluster, fill, server, http, *, monkeypatch, caplog
+):
+    caplog.set_level(logging.DEBUG)
+    monkeypatch.setenv("HOOK", f"http://me:sesame%401@127.0.0.1:{server.port}/x/sesame-2?sig=sesame%2B3")
+    definition = http(topic := await fill([1, 2]), url="${env:HOOK}", secret_headers={"X-Key": "Key sesame4"})
+    statuses, login = iter([400]), b64encode(b"me:sesame@1").decode()
+    server.fault = lambda it: response(next(statuses, 404), f"bad row \x1b {it.target} {it.headers} sesame4")
+    async with running(cluster.bootstrap, definition) as run:
+        status = await run.wait_for("retrying")
+    (letter,) = await cluster.records(f"{topic}.dead")
+    assert server.requests[0].headers["Authorization"] == f"Basic {login}"
+    for shown in (
+        status.error,
+        status.traceback,
+        dict(letter.headers)["error.message"].decode(),
+        caplog.text,
+    ):
+        assert "[hidden]" in shown
+        assert [each for each in ("sesame", login, "\x1b") if each in shown] == []
+
+
+async def test_only_a_server_with_a_trusted_certificate_gets_records(cluster, fill, http, tmp_path):
+    authority, tls, secure = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), WebServer()
+    tls.load_cert_chain(*authority.issue("hook", names=[x509.IPAddress(ip_address("127.0.0.1"))]))
+    definition = http(await fill([1]), url=secure.url.replace("http", "https"))
+    for action in (check, run_once):
+        with pytest.raises(Unavailable, match=f"{secure.port} failed"):
+            await action(cluster.bootstrap, definition)
+    async with secure.listening(tls):
+        for action in (check, run_once):
+            with pytest.raises(Unavailable, match="certificate"):
+                await action(cluster.bootstrap, definition)
+        definition["config"]["ca_file"] = str(authority.ca_file)
+        await check(cluster.bootstrap, definition)
+        await run_once(cluster.bootstrap, definition)
+    assert [each.body for each in secure.requests] == [b"1"]

@@ -1,0 +1,72 @@
+import pytest
+
+from streamkeep.connect import Record, Refused, Rejected
+from streamkeep.connect.connectors.http.requests import json_lines
+from streamkeep.connect.connectors.http.responses import BadRecordRule, Response
+from streamkeep.connect.connectors.http.sink import HttpSink
+from streamkeep.connect.settings.schema import build
+
+URLS = [
+    "sesame",
+    "ftp://h/sesame",
+    "http:///sesame",
+    "http://me:sesame/1@h",
+    "http://h:70000",
+    "http://h/#sesame",
+]
+
+
+@pytest.mark.parametrize(
+    ("config", "message"),
+    [
+        *(({"url": url}, "url: must be") for url in URLS),
+        *(({"bad_records": [{"status": it}]}, "must be among") for it in (200, 302, 401, 404, 429, 503, [])),
+        *(({"bad_records": [{"status": it}]}, "add a 'text'") for it in (400, [422, 500])),
+        ({"bad_records": [{"status": 400, "text": "("}]}, "not a regular expression"),
+        ({"bad_records": [{"status": 422, "txt": "a"}]}, "did you mean 'text'"),
+        ({"secret_headers": {"A": "sesame\r\nB: 1"}}, "one line"),
+        ({"headers": {"A B": "1"}}, "not a valid name"),
+        ({"headers": {"Content-Length": "1"}}, "itself"),
+        ({"headers": {"Authorization": "sesame"}}, "move it"),
+        ({"url": "http://me:sesame@h", "secret_headers": {"Authorization": "x"}}, "twice"),
+    ],
+)
+def test_a_wrong_setting_is_refused_without_quoting_secrets(config, message):
+    with pytest.raises(Refused, match=message) as raised:
+        build(HttpSink, {"url": "http://127.0.0.1"} | config)
+    assert "sesame" not in str(raised.value)
+
+
+def test_a_response_must_match_every_part_of_a_rule():
+    rule, bad = (
+        BadRecordRule(500, "parse", "X-Code: (27|72)"),
+        Response(500, {"x-code": "27"}, "cannot parse"),
+    )
+    assert rule.matches(bad)
+    assert BadRecordRule(500, header="X-Code").matches(bad)
+    for change in ({"status": 400}, {"headers": {"x-code": "277"}}, {"headers": {}}, {"text": "busy"}):
+        assert not rule.matches(bad._replace(**change))
+
+
+@pytest.mark.parametrize(
+    ("value", "wait_s"),
+    [
+        ("120", 120),
+        # The three forms of a date in RFC 9110.
+        ("Sun, 06 Nov 1994 08:49:37 GMT", 37),
+        ("Sunday, 06-Nov-94 08:49:37 GMT", 37),
+        ("Sun Nov  6 08:49:37 1994", 37),
+        *((each, 0) for each in ("Sat, 05 Nov 1994 08:49:37 GMT", "", "-1", "nan", "soon")),
+    ],
+)
+def test_retry_after_is_read_by_the_servers_clock_or_else_by_ours(value, wait_s):
+    headers = {"retry-after": value}
+    assert Response(429, headers, "").retry_after_s(784_111_740) == wait_s
+    assert Response(429, headers | {"date": "Sun, 06 Nov 1994 08:49:00 GMT"}, "").retry_after_s(0) == wait_s
+
+
+@pytest.mark.parametrize("value", [b"", b"{}{}", b'"a\nb"', b"[1,", b"[" * 100_000], ids=len)
+def test_a_value_that_is_not_one_json_document_is_rejected(value):
+    with pytest.raises(Rejected) as raised:
+        json_lines([Record("t", each) for each in (None, b"1", value)])
+    assert raised.value.indexes == (2,)
