@@ -31,10 +31,14 @@ class ConnectorStatus:
     entry: Entry
     tasks: Sequence[TaskView]
     notices: Mapping[str, Notice] = field(default_factory=dict)
+    is_unused: bool = False
+    """Whether it has only had one-off runs, which have ended without copying anything."""
 
     @classmethod
     def of(cls, log: ControlLog, entry: Entry, live: set[str]) -> ConnectorStatus:
-        return cls(entry, task_views(log, entry, live), log.state.open_notices(entry.id))
+        return cls(
+            entry, task_views(log, entry, live), log.state.open_notices(entry.id), log.state.is_unused(entry)
+        )
 
     @property
     def name(self) -> str:

@@ -311,6 +311,12 @@ APPLICATION_DEAD_LETTERS = _notice(
 # --- Other workloads ---
 
 CONNECTOR_FAILING = _lasting("connector-failing", category="connector", template="{state}")
+CONNECTOR_RUN_FAILED = _notice(
+    "connector-run-failed",
+    category="connector",
+    template="a one-off run failed before it copied anything ({reason}); run it again, or remove it with "
+    "`streamctl connect delete {connector}`",
+)
 CONNECTOR_DEAD_LETTERS = _notice(
     "connector-dead-letters", category="connector", template="{amount} in this run, in topic {letters}"
 )

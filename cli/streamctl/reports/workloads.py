@@ -129,9 +129,11 @@ def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
     if not connector.is_healthy:
         error = next((each.status.error for each in connector.tasks if each.status.error), "")
         why = "no worker runs it" if connector.state == "unassigned" else error.partition("\n")[0]
-        yield kinds.CONNECTOR_FAILING.of(
-            connector.name, state=": ".join(filter(None, (connector.state, why)))
-        )
+        if connector.is_unused:
+            yield kinds.CONNECTOR_RUN_FAILED.of(connector.name, reason=why, connector=connector.name)
+        else:
+            state = ": ".join(filter(None, (connector.state, why)))
+            yield kinds.CONNECTOR_FAILING.of(connector.name, state=state)
     if connector.rejected:
         letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
         yield kinds.CONNECTOR_DEAD_LETTERS.of(connector.name, amount=letters, letters=topic)

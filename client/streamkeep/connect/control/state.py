@@ -120,6 +120,8 @@ class Report(Struct, frozen=True, kw_only=True):
     pid: int | None = None
     released: bool = False
     """Whether the worker has stopped the task, so that the task can be assigned to another worker."""
+    is_unused: bool = False
+    """Whether the connector has only had one-off runs, all of which have ended without handling a record."""
 
 
 class Notice(Struct, frozen=True):
@@ -184,6 +186,11 @@ class ControlState:
 
     def entries(self) -> list[Entry]:
         return [entry for name in sorted(self._entries) if (entry := self.entry(name))]
+
+    def is_unused(self, entry: Entry) -> bool:
+        """Return whether the last run of the connector has reported that it has never handled a record."""
+        report = self.reports.get(TaskId(entry.id, 0))
+        return report is not None and report.is_unused and report.worker == entry.runner
 
     def is_released(self, task: TaskId) -> bool:
         assignment, report = self.assignments[task], self.reports.get(task)

@@ -40,6 +40,10 @@ class Standalone:
         self._log = log
         self._host = Host(log, connection, _SESSION_TIMEOUT_S)
         self._once = once
+        self._unused_version: int | None = None
+        """The version with which a one-off run has started, if no earlier run has handled a record. Another
+        version has restarted the task, and so its counters.
+        """
 
     def statuses(self) -> list[Status]:
         return [status for each in self._host.tasks.values() for status in each.task.statuses()]
@@ -47,7 +51,10 @@ class Standalone:
     async def run(self) -> None:
         """Run the connector until it finishes, fails permanently, or is stopped or deleted. Raises Refused if
         another process takes it over."""
-        await register_standalone(self._log, self._definition, self._host.name)
+        earlier = self._log.state.entry(self._definition.name)
+        is_unused = self._once and (earlier is None or self._log.state.is_unused(earlier))
+        entry = await register_standalone(self._log, self._definition, self._host.name)
+        self._unused_version = entry.version if is_unused else None
         async with self._host.member_of(STANDALONE_GROUP) as check_membership:
             try:
                 while True:
@@ -99,7 +106,11 @@ class Standalone:
         for task in self._host.tasks:
             report = self._host.report(task)
             statuses = [self._ended(each) for each in report.statuses]
-            changes[task.key("status")] = structs.replace(report, released=True, statuses=statuses)
+            has_records = any(each.records or each.rejected for each in statuses)
+            is_unused = report.version == self._unused_version and not has_records
+            changes[task.key("status")] = structs.replace(
+                report, released=True, statuses=statuses, is_unused=is_unused
+            )
         with suppress(TimeoutError, StreamkeepError):
             async with asyncio.timeout(_LAST_REPORT_S):
                 await self._log.write(changes)
