@@ -9,6 +9,7 @@ from itertools import repeat
 from typing import Protocol, cast
 
 from streamctl.escaping import escape_bytes
+from streamctl.formats.record_types import record_type_of
 
 
 class Columns(Protocol):
@@ -68,6 +69,10 @@ def _keys(null: bytes) -> Callable[[Columns], Column]:
     return column
 
 
+def _record_types(null: bytes) -> Callable[[Columns], Column]:
+    return lambda batch: [name.encode() if name else null for name in map(record_type_of, batch.values)]
+
+
 def _lengths(column: Iterable[bytes | None]) -> Column:
     return [-1 if item is None else len(item) for item in column]
 
@@ -96,6 +101,7 @@ TOKENS: Mapping[str, Token] = {
     "h": Token(b"%b", _headers, "headers as name=value,name=value"),
     "S": Token(b"%d", lambda batch: _lengths(batch.values), "length of the value in bytes, -1 for null"),
     "K": Token(b"%d", _key_lengths, "length of the key in bytes, -1 for null"),
+    "y": Token(b"%b", _record_types(b""), "name of the value's type in its schema"),
 }
 _ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "e": b"\x1b", "\\": b"\\"}
 _PIECE = re.compile(
@@ -105,7 +111,7 @@ _PIECE = re.compile(
 
 def _tokens(null: bytes) -> Mapping[str, Token]:
     """Return the format string placeholders by letter. `null` is what to print for a null key or value."""
-    columns = {"s": _values(null), "k": _keys(null)}
+    columns = {"s": _values(null), "k": _keys(null), "y": _record_types(null)}
     return {**TOKENS, **{name: replace(TOKENS[name], column=each) for name, each in columns.items()}}
 
 
@@ -131,6 +137,10 @@ def compile_format(text: str, *, null: bytes = b"", escape: bool = False) -> For
     if len(tokens) == 1 and tokens[0].conversion == b"%b":
         return _joined(literals[0], tokens[0], literals[1])
     return _interpolated(literals, tokens)
+
+
+def prints_record_type(text: str) -> bool:
+    return any(piece["token"] == "y" for piece in _PIECE.finditer(text))  # noqa: S105 - no secret
 
 
 def _parse(text: str, known: Mapping[str, Token]) -> tuple[list[bytes], list[Token]]:

@@ -34,6 +34,7 @@ _FIELDS = (
     "value",
     "value_base64",
     "headers",
+    "record_type",
 )
 _KNOWN = frozenset(_FIELDS)
 _HEADER = '{"name": .., "value": ..}'

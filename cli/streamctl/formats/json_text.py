@@ -17,6 +17,7 @@ from typing import Any
 
 from streamctl.escaping import escape_json
 from streamctl.formats.format_string import Columns
+from streamctl.formats.record_types import record_type_of
 
 JsonFields = dict[str, Any]
 
@@ -38,17 +39,19 @@ def header_fields(headers: Sequence[tuple[str, bytes]]) -> list[JsonFields]:
     return [{"name": name, **bytes_fields("value", value)} for name, value in headers]
 
 
-def json_lines(batch: Columns, *, parse: bool = False) -> bytes:
-    """Format all records of a batch. With `parse`, values are embedded as JSON instead of as strings."""
-    return _lines(batch, "", parse=parse).encode()
+def json_lines(batch: Columns, *, parse: bool = False, has_type: bool = False) -> bytes:
+    """Format all records of a batch. With `parse`, values are embedded as JSON instead of as strings.
+    `has_type` adds the field `record_type`.
+    """
+    return _lines(batch, "", parse=parse, has_type=has_type).encode()
 
 
-def yaml_items(batch: Columns, *, parse: bool = False) -> bytes:
+def yaml_items(batch: Columns, *, parse: bool = False, has_type: bool = False) -> bytes:
     """Like `json_lines`, but as the items of a YAML list."""
-    return escape_json(_lines(batch, "- ", parse=parse)).encode()
+    return escape_json(_lines(batch, "- ", parse=parse, has_type=has_type)).encode()
 
 
-def _lines(batch: Columns, before: str, *, parse: bool) -> str:
+def _lines(batch: Columns, before: str, *, parse: bool, has_type: bool) -> str:
     """Format each record of a batch as one line of JSON that starts with `before`.
 
     For speed, the fields that all records share are formatted once, and the others one column at a time.
@@ -61,10 +64,14 @@ def _lines(batch: Columns, before: str, *, parse: bool) -> str:
         batch.timestamps_ms,
         repeat('"key": null', len(batch.values)) if batch.keys is None else _texts("key", batch.keys),
         map(_embedded, batch.values) if parse else _texts("value", batch.values),
-        _headers(batch),
+        map(_with_type, _headers(batch), batch.values) if has_type else _headers(batch),
         strict=True,
     )
     return "".join(map(template.__mod__, rows))
+
+
+def _with_type(headers: str, value: bytes | None) -> str:
+    return f'{headers}, "record_type": {json.dumps(record_type_of(value), ensure_ascii=False)}'
 
 
 def _texts(name: str, column: Iterable[bytes | None]) -> list[str]:

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING
 
-from streamkeep.connect.connector import Secret
+from streamkeep.connect.connector import PlannedSink, Secret
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused, Rejected
 from streamkeep.connect.records import DecodedRecord, JsonKey, Origin, Record
@@ -59,7 +59,8 @@ class SchemaDecoder:
     It raises Rejected only if the record is at fault, and SchemaRegistryError if the registry is.
     """
 
-    def __init__(self, reader: JsonReader, *, decodes_keys: bool) -> None:
+    def __init__(self, reader: JsonReader, *, decodes_keys: bool, keeps_symbols: bool = False) -> None:
+        self._keeps_symbols = keeps_symbols
         self._reader = reader
         self._decodes_keys = decodes_keys
         self._followers: dict[tuple[str, str, int | None], JsonReader] = {}
@@ -82,7 +83,9 @@ class SchemaDecoder:
         """Return the reader that gives a topic's keys or values the form of a version, or of the newest."""
         if (topic, part, version) not in self._followers:
             warn = partial(log.warning if version is None else log.debug, "%s")
-            self._followers[topic, part, version] = self._reader._following(topic, part, warn, version)
+            self._followers[topic, part, version] = self._reader._following(
+                topic, part, warn, version, keeps_symbols=self._keeps_symbols
+            )
         return self._followers[topic, part, version]
 
     def __call__(self, record: Record) -> Record:
@@ -180,7 +183,10 @@ def schema_decoder(
         )
     except (ModuleNotFoundError, ValueError) as error:
         raise Refused(f"setting 'schema_registry': {error}") from None
-    return SchemaDecoder(reader, decodes_keys=sink.schema_registry_keys)
+    # A file holds any symbol, but a database's column may accept only those of the newest version.
+    return SchemaDecoder(
+        reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=isinstance(sink, PlannedSink)
+    )
 
 
 async def check_registry(sink: RegistrySettings, context: Context) -> None:

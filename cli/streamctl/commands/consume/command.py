@@ -135,7 +135,7 @@ streamctl consume flights -g delays
     "form",
     metavar="FORMAT",
     help="%s value, %k key, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %S and %K"
-    " sizes; \\n \\t \\xHH.  [default: %s\\n]",
+    " sizes, %y record type; \\n \\t \\xHH.  [default: %s\\n]",
 )
 @click.option(
     "--parse-json",
@@ -159,6 +159,12 @@ streamctl consume flights -g delays
     "--plain-unions",
     is_flag=True,
     help="Never wrap a record of an Avro union in its type's name, even if another has the same fields.",
+)
+@click.option(
+    "--record-type",
+    is_flag=True,
+    help="Show the name of each value's type in the schema registry: before the value, or as record_type in "
+    "JSON and YAML.",
 )
 @click.option("--null", metavar="TEXT", help="Text to print for a null key or value.  [default: nothing]")
 @click.option(

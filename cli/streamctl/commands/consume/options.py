@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 
@@ -23,8 +23,10 @@ if TYPE_CHECKING:
     from streamctl.selection.offset_grammar import OffsetRange
     from streamctl.selection.topic_choice import TopicChoice
     from streamkeep.offsets import Isolation
+    from streamkeep.serializers.registry import JsonView
 
 DEFAULT_FORMAT = "%s\\n"
+TYPED_FORMAT = "%y\\t%s\\n"
 DEFAULT_START = "start"
 """Start at the earliest offset, as kcat and rpk do: users who inspect a topic expect its existing records."""
 FRAMINGS = ("length", "keyed-length")
@@ -57,6 +59,7 @@ class ConsumeOptions:
     group: str | None
     rack: str
     isolation: Isolation
+    record_type: bool = False
 
     @property
     def idle_timeout_ms(self) -> int | None:
@@ -85,15 +88,22 @@ class ConsumeOptions:
         """
         from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
+        from streamctl.formats.format_string import prints_record_type
+        from streamctl.formats.record_types import NamingView
 
+        naming = "%y" if prints_record_type(self.form or "") else "--record-type" if self.record_type else ""
+        decoding = "--decode" if self.decode else naming
         _refuse_two(
-            {"--decode": self.decode, "--raw or --framing": self.is_raw or self.framing}, "the decoding"
+            {decoding: bool(decoding), "--raw or --framing": self.is_raw or self.framing}, "the decoding"
         )
-        uses_file = self.decode or not (self.form or invocation.is_data)
+        uses_file = bool(decoding) or not (self.form or invocation.is_data)
         registry = {} if self.is_raw or self.framing else optional_registry(invocation, uses_file=uses_file)
-        if self.decode and not registry:
-            raise click.UsageError("--decode needs a schema registry; give --schema-registry URL")
-        return json_views(registry, plain_unions=self.plain_unions)
+        if decoding and not registry:
+            raise click.UsageError(f"{decoding} needs a schema registry; give --schema-registry URL")
+        views = json_views(registry, plain_unions=self.plain_unions)
+        if naming:
+            views["value_serializer"] = NamingView(cast("JsonView", views["value_serializer"]))
+        return views
 
     def sink(self, invocation: Invocation) -> Sink:
         """Return a sink that writes matching records to stdout in the chosen format. Raises UsageError."""
@@ -121,14 +131,18 @@ class ConsumeOptions:
             )
         if self.parse_json and not invocation.is_data:
             raise click.UsageError("--parse-json needs -o json or -o yaml")
+        if self.record_type and self.form is not None:
+            raise click.UsageError("--record-type cannot be used with -f; put %y into the format instead")
         is_terminal = sys.stdout.isatty()
         if self.framing is not None:
             frames = framed(keyed=self.framing == "keyed-length")
             return (lambda batch: escape_bytes(frames(batch))) if is_terminal else frames
         if invocation.is_data:
-            lines = partial(yaml_items if invocation.output == "yaml" else json_lines, parse=self.parse_json)
+            write = yaml_items if invocation.output == "yaml" else json_lines
+            lines = partial(write, parse=self.parse_json, has_type=self.record_type)
             return (lambda batch: escape_json(lines(batch).decode()).encode()) if is_terminal else lines
-        form = DEFAULT_FORMAT if self.form is None else self.form
+        default = TYPED_FORMAT if self.record_type else DEFAULT_FORMAT
+        form = default if self.form is None else self.form
         try:
             return compile_format(form, null=os.fsencode(self.null or ""), escape=is_terminal)
         except FormatError as error:

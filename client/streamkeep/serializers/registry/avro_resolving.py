@@ -19,6 +19,8 @@ from streamkeep.serializers.registry.avro_unions import marker
 from streamkeep.serializers.registry.avro_wire import is_mixed, logical_value
 
 Convert = Callable[[Any], Any]
+Retired = Callable[[str, str, str], str]
+"""Takes an enum's name, a symbol that the reader lacks, and the reader's default. Returns the one to read."""
 
 _PROMOTE: dict[tuple[str, str], Convert] = {
     ("string", "bytes"): str.encode,
@@ -54,8 +56,8 @@ class Resolver:
     `mixed` has the writer's types that contain a mixed union, whose values are in the form of `ForReading`.
     """
 
-    def __init__(self, mixed: set[Type]) -> None:
-        self._mixed = mixed
+    def __init__(self, mixed: set[Type], retired: Retired = lambda _enum, _symbol, default: default) -> None:
+        self._mixed, self._retired = mixed, retired
         self._records: dict[tuple[Type, Type], Convert] = {}
 
     def converter(self, writer: Type, reader: Type) -> Convert:
@@ -70,7 +72,7 @@ class Resolver:
             return convert if mark is None else lambda value: mark(convert(value))
         if writer.kind == "record":
             return self._records.get((writer, reader)) or self._record(writer, reader)
-        return self._container(writer, reader) if writer.members else _scalar(writer, reader)
+        return self._container(writer, reader) if writer.members else _scalar(writer, reader, self._retired)
 
     def _union(self, writer: Type, reader: Type) -> Convert:
         converters = [self.converter(each, reader) for each in writer.members]
@@ -190,7 +192,7 @@ def _targets(writer: Type, reader: Type) -> dict[str, Field]:
     return targets
 
 
-def _scalar(writer: Type, reader: Type) -> Convert:
+def _scalar(writer: Type, reader: Type, retired: Retired) -> Convert:
     if writer.kind == "fixed" and writer.attributes["size"] != reader.attributes["size"]:
         return partial(_refuse, f"the reader's {reader} has another size than the writer's")
     if writer.kind != "enum":
@@ -199,7 +201,7 @@ def _scalar(writer: Type, reader: Type) -> Convert:
     if symbols.issuperset(writer.attributes["symbols"]):
         return unchanged
     if isinstance(default, str) and default in symbols:
-        return lambda value: value if value in symbols else default
+        return lambda value: value if value in symbols else retired(reader.name, value, default)
     return lambda value: value if value in symbols else _refuse(f"the reader's {reader} lacks {value}", value)
 
 

@@ -10,6 +10,7 @@ from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
 from streamkeep.serializers.registry.avro import AvroFormat
+from streamkeep.serializers.registry.avro_resolving import Retired
 from streamkeep.serializers.registry.client import NotRegisteredError, Place, RegistryClient, Version
 from streamkeep.serializers.registry.formats import DescriptorFormat
 from streamkeep.serializers.registry.protobuf_resolving import later_changes, later_json, later_typed
@@ -27,22 +28,32 @@ class Reader(NamedTuple):
     json_type: ColumnType | None = None
     """The type of a JSON Schema, whose data need not be decoded to be shown."""
     changes: Callable[[bytes], FieldChanges] = lambda _payload: NO_CHANGES
+    type_name: Callable[[bytes], str] = lambda _payload: ""
+    """Returns the name of the type that the data was written as."""
 
 
 def own_reader(form: Any) -> Reader:
     """Return the reader of an Avro or a Protobuf format."""
     if isinstance(form, AvroFormat):
         return Reader(
-            form.decode, lambda payload: (form.column_type, form.decode(payload)), changes=form.changes
+            form.decode,
+            lambda payload: (form.column_type, form.decode(payload)),
+            changes=form.changes,
+            type_name=form.type_name,
         )
-    return Reader(form.decode, lambda payload: typed_message(form.decode(payload)))
+    return Reader(
+        form.decode,
+        lambda payload: typed_message(form.decode(payload)),
+        type_name=lambda payload: form.descriptor_of(payload).full_name,
+    )
 
 
 class History:
     """Finds the newest version for the schemas of a topic's keys or values, as `part` says.
 
     `warn` is told once of each schema whose records keep their own form although there is a newer one.
-    A `version` counts as the newest, even if it has been deleted.
+    A `version` counts as the newest, even if it has been deleted. Without `keeps_symbols`, an Avro
+    symbol that the newest version lacks becomes the enum's default, and `warn` is told once.
     """
 
     def __init__(
@@ -52,7 +63,11 @@ class History:
         part: str,
         warn: Callable[[str], None],
         version: int | None = None,
+        *,
+        keeps_symbols: bool = True,
     ) -> None:
+        self._keeps_symbols = keeps_symbols
+        self._replaced_symbols: set[tuple[str, str]] = set()
         self._version = version
         self._versions: dict[str, list[int]] = {}
         self._client = client
@@ -112,11 +127,24 @@ class History:
             return read
 
         plain = own_reader(own)
-        if (resolved := _resolved_reader(own, newest)) is None:
+        if (resolved := _resolved_reader(own, newest, self._retired)) is None:
             return plain
         return resolved._replace(
-            decode=attempt(resolved.decode, plain.decode), typed=attempt(resolved.typed, plain.typed)
+            decode=attempt(resolved.decode, plain.decode),
+            typed=attempt(resolved.typed, plain.typed),
+            type_name=plain.type_name,
         )
+
+    def _retired(self, enum: str, symbol: str, default: str) -> str:
+        if self._keeps_symbols:
+            return symbol
+        if (enum, symbol) not in self._replaced_symbols:
+            self._replaced_symbols.add((enum, symbol))
+            self._warn(
+                f"the symbol {symbol} in {self._part}s of topic {self._topic} is written as {default}, as "
+                f"the newest version of the enum {enum} lacks it; to keep it, register a version that has it"
+            )
+        return default
 
     def _places_of(self, schema_id: int) -> list[Place]:
         """Return the schema's last version in each subject that has it, or only in the topic's own."""
@@ -130,11 +158,11 @@ class History:
         return usual or [each for each in places if each.subject.startswith(f"{self._topic}-")] or places
 
 
-def _resolved_reader(own: Any, newest: Any) -> Reader | None:
+def _resolved_reader(own: Any, newest: Any, retired: Retired) -> Reader | None:
     """Return None if the newest version is about something else, as in a subject with several types."""
     if isinstance(own, AvroFormat) and isinstance(newest, AvroFormat):
         is_related = own.type.kind == "union" or reading_branch(newest.type, own.type)
-        return own_reader(own.following(newest)) if is_related else None
+        return own_reader(own.following(newest, retired)) if is_related else None
     if not (isinstance(own, DescriptorFormat) and isinstance(newest, DescriptorFormat)):
         return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -29,6 +29,7 @@ from streamkeep.serializers.registry.serializer import (
     RegistrySerializer,
     _readable,
     _schema_id,
+    _title,
 )
 
 log = logging.getLogger(__name__)
@@ -173,15 +174,6 @@ def _warning_of_refusal(subject: str) -> Iterator[None]:
         log.warning(
             "masked or dropped fields may have other names in the subject %r: %s", subject, error.message
         )
-
-
-def _title(schema: Schema) -> str:
-    """Return a JSON Schema's `title`, which Confluent's serializers take for the record name, or nothing."""
-    with suppress(msgspec.DecodeError):
-        document = msgspec.json.decode(schema.text)
-        if isinstance(document, dict) and isinstance(title := document.get("title"), str):
-            return title
-    return ""
 
 
 def _time_text(value: object) -> str:

@@ -6,11 +6,12 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from streamkeep._schema_formats.avro.parsing import load_json
+from streamkeep.datatypes import values
 from streamkeep.serializers.registry.avro_json import AvroJson
 from streamkeep.serializers.registry.client import NotRegisteredError, Schema
 from streamkeep.serializers.registry.formats import DescriptorFormat, JsonFormat
@@ -89,6 +90,38 @@ class JsonWriter(RegistrySerializer):
                 raise ValueError(f"does not fit {title}: {problem}") from None
 
         return encode
+
+
+def row_encoder(serializer: RegistrySerializer) -> Encoder:
+    """Return the encoder of a table's rows for the schema that `serializer` writes with, which it registers
+    as it would for a producer. It blocks.
+    """
+    (url, subject, given), options = serializer._arguments
+    if not subject:
+        raise ValueError("a RegistrySerializer needs a subject to write with, such as TOPIC-value")
+    writer = JsonWriter(url, **cast("dict[str, Any]", options))
+    if given is None:
+        schema_id = writer._client.latest(subject)[0]
+    else:
+        schema_id = _schema_id(serializer._load_writer().prefix)
+    encode = writer.encoder(schema_id, given.DESCRIPTOR.full_name if isinstance(given, type) else None)
+    return partial(_omitting_nulls, encode) if writer._client.by_id(schema_id).type == "JSON" else encode
+
+
+def _omitting_nulls(encode: Encoder, text: str) -> bytes:
+    """A table has null for a missing field, which a JSON Schema may allow to be missing but not null."""
+    try:
+        return encode(text)
+    except ValueError:
+        with suppress(ValueError, RecursionError):
+            return encode(values.encode(_without_nulls(parse(text))).decode())
+        raise
+
+
+def _without_nulls(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+    return list(map(_without_nulls, value)) if isinstance(value, list) else value
 
 
 def _name_of(schema: Schema) -> str:

@@ -95,7 +95,40 @@ def _with_dropped(new: Any, old: Any, later: Any, earlier: Any) -> Any:
     if later.GetOptions().map_entry:
         items = [each.fields_by_number[2].message_type for each in (later, earlier)]
         return {key: _with_dropped(each, old.get(key), *items) for key, each in new.items()}
-    return _merged(new, old, later, earlier, _with_dropped)
+    merged = _merged(new, old, later, earlier, _with_dropped)
+    for old_name, name, symbols in _fields_with_dropped_symbols(later, earlier):
+        if old.get(old_name) is not None:
+            merged[name] = _with_symbols(old[old_name], symbols)
+    return merged
+
+
+@lru_cache(maxsize=256)
+def _fields_with_dropped_symbols(later: Any, earlier: Any) -> list[tuple[str, str, dict[str, str]]]:
+    """Return the fields whose enum has lost a number: each one's earlier name, its later name, and the later
+    names of the symbols that remain.
+    """
+    found = []
+    for field in earlier.fields:
+        kept = later.fields_by_number.get(field.number)
+        if kept and kept.is_repeated == field.is_repeated and _enum_of(field) and _enum_of(kept):
+            names = {each.number: each.name for each in reversed(_enum_of(kept).values)}
+            symbols = {
+                each.name: names[each.number] for each in _enum_of(field).values if each.number in names
+            }
+            if len(symbols) < len(_enum_of(field).values):
+                found.append((field.name, kept.name, symbols))
+    return found
+
+
+def _enum_of(field: Any) -> Any:
+    is_map = field.message_type and field.message_type.GetOptions().map_entry
+    return (field.message_type.fields_by_number[2] if is_map else field).enum_type
+
+
+def _with_symbols(old: Any, symbols: dict[str, str]) -> Any:
+    if isinstance(old, dict):
+        return {key: symbols.get(each, each) for key, each in old.items()}
+    return [symbols.get(each, each) for each in old] if isinstance(old, list) else symbols.get(old, old)
 
 
 def _type_with_dropped(new: ColumnType, old: ColumnType, later: Any, earlier: Any) -> ColumnType:

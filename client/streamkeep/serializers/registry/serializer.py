@@ -20,7 +20,7 @@ from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.messages import message_json
 from streamkeep.datatypes.schemas import json_schema_type
-from streamkeep.datatypes.values import compact, decode_leniently, encode_decoded
+from streamkeep.datatypes.values import compact, decode, decode_leniently, encode_decoded
 from streamkeep.serializers import JSON, SchemaRegistryError, SchemaRegistryUnavailableError
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.client import NotRegisteredError, Reference, RegistryClient, Schema
@@ -166,6 +166,12 @@ class RegistrySerializer:
         column_type, value = self._reader(data).typed(data[PREFIX_BYTES:])
         return column_type, with_branch_fields(self._as_wanted(value))
 
+    def record_type(self, data: bytes) -> str | None:
+        """Return the name of the type that a value was written as: the full name of its Avro type, union
+        branch or Protobuf message, or its JSON Schema's `title`, if any. Blocks and raises like `decode`.
+        """
+        return self._registered_reader(data).type_name(data[PREFIX_BYTES:]) or None
+
     def _as_wanted(self, value: Any) -> Any:
         return without_branches(value) if self._has_plain_unions else value
 
@@ -175,7 +181,13 @@ class RegistrySerializer:
         return reader.changes(data[PREFIX_BYTES:]) if reader else NO_CHANGES
 
     def _following(
-        self, topic: str, part: str, warn: Callable[[str], None], version: int | None = None
+        self,
+        topic: str,
+        part: str,
+        warn: Callable[[str], None],
+        version: int | None = None,
+        *,
+        keeps_symbols: bool = True,
     ) -> Self:
         """Return a serializer that reads a topic's keys or values, as `part` says, with the names and the
         defaults of their subject's newest version, or of `version`. One with a reader's schema keeps to that.
@@ -185,14 +197,17 @@ class RegistrySerializer:
         follower = object.__new__(type(self))  # `copy` would use `__reduce__`, which calls the constructor.
         vars(follower).update(vars(self))
         follower._decoders, follower._lookups, follower._awaited_ids = {}, {}, set()
-        follower._history = History(self._client, topic, part, warn, version)
+        follower._history = History(self._client, topic, part, warn, version, keeps_symbols=keeps_symbols)
         return follower
 
     def _reader(self, data: bytes) -> Reader:
+        if isinstance(self._format, MessageFormat) and _schema_id(data):
+            return own_reader(self._format)
+        return self._registered_reader(data)
+
+    def _registered_reader(self, data: bytes) -> Reader:
         if not (schema_id := _schema_id(data)):
             raise ValueError("the data does not start with a zero byte and a schema id")
-        if isinstance(self._format, MessageFormat):
-            return own_reader(self._format)
         if reader := self._decoders.get(schema_id):
             return reader
         if self._is_missing(schema_id, within_s=2 * MISSING_ID_S) or not (
@@ -275,8 +290,13 @@ class RegistrySerializer:
 
     def _reader_of(self, schema_id: int, schema: Schema) -> Reader:
         if schema.type == "JSON":
-            column_type = json_schema_type(schema.text)
-            return Reader(JSON.decode, lambda payload: (column_type, decode_leniently(payload)), column_type)
+            column_type, title = json_schema_type(schema.text), _title(schema)
+            return Reader(
+                JSON.decode,
+                lambda payload: (column_type, decode_leniently(payload)),
+                column_type,
+                type_name=lambda _payload: title,
+            )
         if self._history is None:
             return own_reader(self._compile_for_reading(schema_id, schema))
         return self._follow(self._history, schema_id, schema)
@@ -449,6 +469,16 @@ class JsonView:
             self._note_if_false(data)
             return None
 
+    def record_type(self, data: bytes) -> str | None:
+        """Return the name of the type that a value was written as, or None if no schema names it."""
+        if not self._is_plausible(data, within_s=2 * MISSING_ID_S):
+            return None
+        try:
+            return self._registry.record_type(data)
+        except ValueError:
+            self._note_if_false(data)
+            return None
+
     def _plausible(self, values: Iterable[bytes | None]) -> list[bytes]:
         distinct = {(each[:PREFIX_BYTES], len(each)): each for each in values if each and not each[0]}
         for each in distinct.values():
@@ -473,6 +503,15 @@ def _schema_id(data: bytes) -> int:
     """Return the schema id that the bytes start with, or 0 if they are not in the registry's wire format."""
     number = int.from_bytes(data[:PREFIX_BYTES])
     return number if len(data) >= PREFIX_BYTES and number < 2**31 else 0
+
+
+def _title(schema: Schema) -> str:
+    """Return a JSON Schema's `title`, which Confluent's serializers take for the record name, or nothing."""
+    with suppress(ValueError):
+        document = decode(schema.text.encode())
+        if isinstance(document, dict) and isinstance(title := document.get("title"), str):
+            return title
+    return ""
 
 
 def _readable(fetch: Callable[..., Schema]) -> Schema:
