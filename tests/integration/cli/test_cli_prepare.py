@@ -98,7 +98,7 @@ def test_further_machines_get_the_first_ones_edits_and_secrets_and_leave_it_alon
 def test_an_update_changes_the_addresses_and_keeps_other_variables():
     prepare("a")
     append("machine-1/machine.env", "STREAMKEEP_BROKER_RACK=cellar")
-    prepare("b 2001:db8::3 --kafka --update")
+    assert "Restart streamkeep-broker" in prepare("b 2001:db8::3 --kafka --update").stderr
     everywhere = "a:7101,b:7101,[2001:db8::3]:7101"
     assert read_contexts(config_path()).find("shop").bootstrap == everywhere
     assert set((SHOP / "machine-1/machine.env").read_text().splitlines()) >= {

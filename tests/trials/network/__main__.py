@@ -13,25 +13,19 @@ Exit code 1 if a record is lost, service does not resume, a healthy broker is bl
 """
 
 import argparse
-import asyncio
-import logging
-import shutil
-import signal
 import sys
-import tempfile
-import traceback
-from contextlib import closing
-from pathlib import Path
+from functools import partial
 
 from tests.support.kafka.java import KAFKA
 from tests.trials.network import report
 from tests.trials.network.faults import FAULTS, others
 from tests.trials.network.kafka_servers import Kafka
 from tests.trials.network.load import Load
-from tests.trials.network.machines import Machines, isolate
+from tests.trials.network.machines import PACKAGES, Machines
 from tests.trials.network.outages import OUTAGES
 from tests.trials.network.procedures import ROLLOUT_FAULTS, measure_idle_cost, roll_with_a_broker_aside
 from tests.trials.network.rounds import Rounds
+from tests.trials.network.running import run_isolated
 from tests.trials.network.servers import Streamkeep
 
 ROLES = ("standby", "active")
@@ -121,28 +115,7 @@ async def run(arguments, machines):
 def main():
     arguments = parse_arguments()
     KAFKA.fetch()
-    isolate()
-    sys.stdout.reconfigure(line_buffering=True)
-    logging.disable(logging.WARNING)
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
-    folder = Path(tempfile.mkdtemp(prefix="streamkeep-network-"))
-    try:
-        with closing(Machines(folder)) as machines:
-            findings = asyncio.run(run(arguments, machines))
-    except KeyboardInterrupt:
-        if not arguments.keep:
-            shutil.rmtree(folder)
-        return 130
-    except Exception:
-        findings = [traceback.format_exc()]
-    for each in findings:
-        print(f"FAILED: {each}")
-    if findings or arguments.keep:
-        print(f"The logs are in {folder}")
-    else:
-        shutil.rmtree(folder)
-    return int(bool(findings))
+    return run_isolated(Machines, partial(run, arguments), packages=PACKAGES, keep=arguments.keep)
 
 
 if __name__ == "__main__":

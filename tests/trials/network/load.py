@@ -49,8 +49,7 @@ class Load:
             self._processes[client] = process
             lines = _Lines(client, self.history)
             await asyncio.get_running_loop().connect_read_pipe(lambda each=lines: each, process.stdout)
-        lanes = _LANES * len(self.clients) + _QUEUE_LANES * ("sdk" in self.clients)
-        await until(lambda: self._count_lanes() == lanes, DEADLINE_S)
+        await until(lambda: self._count_lanes() == self._expected_lanes(), DEADLINE_S)
 
     def pauses(self, start_s):
         """Return each lane's longest pause since then."""
@@ -66,6 +65,12 @@ class Load:
         logs = await asyncio.to_thread(self._read_logs)
         findings = [*self.history.unread(acknowledged), *judge_logs(logs, acknowledged, received)]
         return sum(map(len, acknowledged.values())), findings
+
+    def _expected_lanes(self):
+        return _LANES * len(self.clients) + _QUEUE_LANES * ("sdk" in self.clients)
+
+    def _places(self):
+        return [(topic, partition) for topic in self.topics for partition in range(PARTITIONS)]
 
     def _count_lanes(self):
         for client, process in self._processes.items():
@@ -101,7 +106,7 @@ class Load:
         return await eventually(find)
 
     def _read_logs(self):
-        places = [(topic, partition) for topic in self.topics for partition in range(PARTITIONS)]
+        places = self._places()
         logs, ended = {f"{topic}:{partition}": [] for topic, partition in places}, set()
         with Consumer(self._settings | {"group.id": "judge", "enable.partition.eof": True}) as consumer:
             consumer.assign([TopicPartition(*each, OFFSET_BEGINNING) for each in places])

@@ -20,7 +20,7 @@ from tests.trials.network.name_server import NameServer
 NUMBERS = (1, 2, 3)
 CLIENTS = 100
 COORDINATOR_PORT, BROKER_PORT, RECORD_PORT, KAFKA_PORT = 7101, 7201, 7202, 9092
-PACKAGES = {"unshare": "util-linux", "ip": "iproute2", "nft": "nftables", "cc": "gcc"}
+PACKAGES = {"nft": "nftables", "cc": "gcc"}
 
 _INSIDE = "STREAMKEEP_TRIAL_HAS_OWN_NETWORK"
 _UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -57,14 +57,15 @@ def is_isolated():
     return os.getpid() == 1 and _INSIDE in os.environ
 
 
-def isolate():
+def isolate(packages):
     """Start this program again in namespaces of its own, unless it is in them."""
     if is_isolated():
         return
     os.environ["PATH"] += ":/usr/sbin:/sbin"
     if sys.platform != "linux" or os.geteuid():
         raise SystemExit("this trial creates network namespaces, so it needs Linux and root")
-    if missing := [package for program, package in PACKAGES.items() if not shutil.which(program)]:
+    packages = {"unshare": "util-linux", "ip": "iproute2", **packages}
+    if missing := [package for program, package in packages.items() if not shutil.which(program)]:
         raise SystemExit(f"this trial needs these packages: {', '.join(missing)}")
     os.execvpe("unshare", [*_UNSHARE, *sys.orig_argv], os.environ | {_INSIDE: "1"})
 
@@ -73,30 +74,18 @@ def _run(*command, text=None):
     subprocess.run(list(map(str, command)), input=text, text=True, check=True)
 
 
-class Machines:
-    """Builds the network, and issues the certificates `server`, `admin` and one per machine into `folder`.
-
-    The firewalls number their connections by `generation`, so that a rule can drop all that exist.
-    """
+class Network:
+    """Connects three network namespaces to a switch, and runs processes in them."""
 
     def __init__(self, folder):
         assert is_isolated(), "the machines must not be built in the real machine's network"
-        self.folder, self.generation = folder, 0
+        self.folder = folder
         self._processes = []
-        self._library = folder / "slow_flushes.so"
-        _run("cc", "-shared", "-fPIC", "-o", self._library, Path(__file__).with_name("slow_flushes.c"))
         self._connect()
-        self._serve_names()
-        self._issue_certificates()
-        for number in NUMBERS:
-            self._delay_file(number).touch()
-        self.repair()
 
     def start(self, number, name, command, **options):
         """Start a process on a machine. Its stderr, and by default its stdout, go to NAME.log."""
-        if number != CLIENTS:
-            slowed = (f"LD_PRELOAD={self._library}", f"FLUSH_DELAY_FILE={self._delay_file(number)}")
-            command = [*self._on(number), "env", *slowed, *command]
+        command = [*self._on(number), *command]
         with self.log(name).open("ab") as log:
             options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **options}
             self._processes.append(subprocess.Popen(command, start_new_session=True, **options))
@@ -104,6 +93,52 @@ class Machines:
 
     def log(self, name):
         return self.folder / f"{name}.log"
+
+    def close(self):
+        for process in self._processes:
+            process.kill()
+        for process in self._processes:
+            process.wait()
+
+    def _on(self, number):
+        return [] if number == CLIENTS else ["ip", "netns", "exec", f"m{number}"]
+
+    def _connect(self):
+        _run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/netns")
+        here = ["link set lo up", "link add switch address 02:00:00:00:00:64 up type bridge"]
+        _run("ip", "-batch", "-", text="\n".join([*here, f"address add {ips(CLIENTS)[0]}/24 dev switch"]))
+        for number in NUMBERS:
+            here = [
+                f"netns add m{number}",
+                f"link add port{number} master switch up type veth peer name eth0 netns m{number}",
+            ]
+            there = ["link set lo up", "link set eth0 up", f"address add {ips(number)[0]}/24 dev eth0"]
+            _run("ip", "-batch", "-", text="\n".join(here))
+            _run("ip", "-n", f"m{number}", "-batch", "-", text="\n".join(there))
+
+
+class Machines(Network):
+    """Builds the network, and issues the certificates `server`, `admin` and one per machine into `folder`.
+
+    The firewalls number their connections by `generation`, so that a rule can drop all that exist.
+    """
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.generation = 0
+        self._library = folder / "slow_flushes.so"
+        _run("cc", "-shared", "-fPIC", "-o", self._library, Path(__file__).with_name("slow_flushes.c"))
+        self._serve_names()
+        self._issue_certificates()
+        for number in NUMBERS:
+            self._delay_file(number).touch()
+        self.repair()
+
+    def start(self, number, name, command, **options):
+        if number != CLIENTS:
+            slowed = (f"LD_PRELOAD={self._library}", f"FLUSH_DELAY_FILE={self._delay_file(number)}")
+            command = ["env", *slowed, *command]
+        return super().start(number, name, command, **options)
 
     def filter(self, number, *rules):
         """Replace the nftables rules for the packets that arrive at a machine."""
@@ -142,30 +177,8 @@ class Machines:
         for number in NUMBERS:
             self.slow_down(number, 0)
 
-    def close(self):
-        for process in self._processes:
-            process.kill()
-        for process in self._processes:
-            process.wait()
-
-    def _on(self, number):
-        return [] if number == CLIENTS else ["ip", "netns", "exec", f"m{number}"]
-
     def _delay_file(self, number):
         return self.folder / f"flush-delay-{number}"
-
-    def _connect(self):
-        _run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/netns")
-        here = ["link set lo up", "link add switch address 02:00:00:00:00:64 up type bridge"]
-        _run("ip", "-batch", "-", text="\n".join([*here, f"address add {ips(CLIENTS)[0]}/24 dev switch"]))
-        for number in NUMBERS:
-            here = [
-                f"netns add m{number}",
-                f"link add port{number} master switch up type veth peer name eth0 netns m{number}",
-            ]
-            there = ["link set lo up", "link set eth0 up", f"address add {ips(number)[0]}/24 dev eth0"]
-            _run("ip", "-batch", "-", text="\n".join(here))
-            _run("ip", "-n", f"m{number}", "-batch", "-", text="\n".join(there))
 
     def _serve_names(self):
         own = ips(CLIENTS)[0]

@@ -1,4 +1,4 @@
-"""Streamkeep on the three machines, set up as in docs/operations/systemd.md, and an operator's view of it."""
+"""Streamkeep on the three machines, with TLS and ACLs, and an operator's view of it."""
 
 import asyncio
 import json

@@ -52,6 +52,8 @@ def _next_steps(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str
     for number, host in enumerate(plan.hosts, start=1):
         if folder.machine(number) in changed:
             yield f"{_script(folder.machine(number) / 'install.sh')} root@{host}"
+    if before and _broker_options(before) != _broker_options(plan):
+        yield "# Restart streamkeep-broker on one machine at a time, so that it gets the new options."
     context = f"--context {quote(plan.context)}"
     known = before.coordinators if before else {}
     members = " ".join(quote(f"{id_}@{at}") for id_, at in plan.coordinators.items() if id_ not in known)
@@ -65,6 +67,10 @@ def _next_steps(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str
         yield f"streamctl cluster rebalance {context}"
     if plan.needs_provisioning and (before is None or replace(before, hosts=plan.hosts) != plan):
         yield _script(folder.path / "provision.sh")
+
+
+def _broker_options(plan: Plan) -> tuple[object, ...]:
+    return plan.kafka, plan.tier_options, plan.tier_credentials
 
 
 def _script(path: Path) -> str:

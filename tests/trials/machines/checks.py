@@ -1,0 +1,67 @@
+"""What must hold on an installed machine: its units, its services, and the guards of its install script."""
+
+import asyncio
+import json
+import ssl
+
+from tests.support.waiting import eventually
+from tests.trials.network.machines import ips
+
+_CURL = "curl -sS --fail-with-body --cacert production/ca.crt"
+_PASSWORD = "$(cat production/admin.password)"
+
+
+async def check_units(site, number):
+    warnings = await site.ssh(number, "systemd-analyze verify /etc/systemd/system/streamkeep-* 2>&1")
+    assert "streamkeep-" not in warnings, warnings
+    for name in ("console", "registry", "gateway"):
+        user = f"setpriv --reuid streamkeep-{name} --regid streamkeep-{name} --clear-groups"
+        keys = await site.ssh(
+            number, f"{user} find /etc/streamkeep/*.key /var/lib/streamkeep -prune -readable"
+        )
+        assert keys == f"/etc/streamkeep/{name}.key\n", f"the {name} can read {keys}"
+
+
+async def check_services(site, number):
+    """Register a schema, see it in the console, and read the first record through the gateway."""
+    url, admin = f"https://{ips(number)[0]}", f"{_CURL} --user admin:{_PASSWORD}"
+    subject, schema = f"from-machine-{number}", json.dumps({"schema": '"string"'})
+    await eventually(lambda: site.run(f"{admin} {url}:8081/subjects/{subject}/versions --json '{schema}'"))
+    assert subject in await site.run("streamctl schema list")
+    login = f"-H 'Origin: {url}:7100' -d user=admin -d password={_PASSWORD}"
+    await eventually(lambda: site.run(f"{_CURL} --cookie-jar cookies {login} {url}:7100/login"))
+    await eventually(lambda: site.run(f"{_CURL} --cookie cookies {url}:7100/schemas | grep -c {subject}"))
+    records = f"{admin} '{url}:8082/v1/topics/events/records?start=earliest&limit=1'"
+    assert "hello" in await eventually(lambda: site.run(records))
+
+
+async def check_backup(site, number):
+    """The timer's principal must back up everything that the admin sees."""
+    await site.ssh(number, "systemctl start streamkeep-backup")
+    listing = await site.run('streamctl backup list "file://$PWD/shared/backups" -o json')
+    backup = json.loads(listing)[-1]
+    for kind in ("topic", "group"):
+        names = (await site.run(f"streamctl {kind} list -o name")).split()
+        assert set(names) <= set(backup[f"{kind}s"]) and not backup["warnings"], backup
+
+
+async def check_certificates(site, number):
+    """Every listener must come to serve the certificate that the workstation has."""
+
+    async def check():
+        for port, name in {7101: "server", 7201: "server", 7100: "console", 8081: "registry"}.items():
+            served = await asyncio.to_thread(ssl.get_server_certificate, (ips(number)[0], port))
+            assert served == (site.cluster_folder / f"machine-{number}/{name}.crt").read_text(), port
+
+    await eventually(check)
+
+
+async def check_install_guards(site):
+    first, second = ips(1)[0], ips(2)[0]
+    install = "production/machine-1/install.sh"
+    assert "not an address of this machine" in await site.run(f"! {install} root@{second} 2>&1")
+    await site.run(f"streamctl cluster prepare other {first}")
+    assert "another cluster" in await site.run(f"! other/machine-1/install.sh root@{first} 2>&1")
+    await site.ssh(1, "echo '# edited' >> /etc/streamkeep/streamkeep.toml")
+    assert "Kept /etc/streamkeep/streamkeep.toml" in await site.run(f"{install} root@{first} 2>&1")
+    await site.ssh(1, "grep edited /etc/streamkeep/streamkeep.toml")
