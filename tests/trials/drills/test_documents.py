@@ -38,8 +38,12 @@ NEED_NO_DRILL = {
     ("docs/operations/partial-failures.md", "Stepping in"): "moves only leadership",
     ("docs/operations/sizing.md", "CPU"): "refers to the rebalance",
     ("docs/operations/sizing.md", "Machines with many cores"): "refers to the drain and the rebalance",
-    ("docs/operations/systemd.md", "2. Write the settings and the units"): "only starts servers",
-    ("docs/operations/systemd.md", "More cores"): "refers to the rebalance",
+    ("docs/operations/machines.md", "One machine"): "creates a cluster",
+    ("docs/operations/machines.md", "Three machines"): "creates a cluster",
+    ("docs/operations/machines.md", "Services and backups"): "`make trial NAME=machines` follows it",
+    ("docs/operations/machines.md", "From one to three"): "`make trial NAME=machines` follows it",
+    ("docs/operations/machines.md", "Renew the certificates"): "`make trial NAME=machines` follows it",
+    ("docs/operations/machines.md", "More cores"): "refers to the rebalance",
 }
 DRILLED = {
     (page, title)

@@ -46,7 +46,7 @@ async def run_queue(client):
 
 async def read_counts(client):
     async with Consumer(client) as consumer:
-        await consumer.assign(COUNTS)
+        await consumer.assign(await consumer.partitions_for(COUNTS), start="earliest")
         async for record in consumer:
             item = record.key.decode()
             assert record.value == b"1", f"{item} has the count {record.value}"
