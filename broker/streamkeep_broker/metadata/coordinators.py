@@ -9,6 +9,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from streamkeep_common.coordinators import CoordinatorAddresses, Search, Verdict
@@ -48,6 +49,12 @@ within `session_reopen_ms`, which is 700 ms by default.
 # for every partition that the broker led.
 REGISTER_TIMEOUT_S = 5.0
 
+CONFIGURED_ONLY_S = 3.0
+"""How long a starting broker tries only its configured coordinators, which covers an election among them."""
+
+OWN_CLUSTER_S = 10.0
+"""How long it tries the remembered coordinators if all configured ones belong to another cluster."""
+
 SessionStream = ClientStream[SessionRequest, SessionResponse]
 
 _logger = logging.getLogger(__name__)
@@ -70,7 +77,10 @@ class OpenSession:
 
 
 class Registrar:
-    """Registers this broker with whichever coordinator is active. `registration` builds the request."""
+    """Registers this broker with whichever coordinator is active. `registration` builds the request.
+
+    `remembered` returns further addresses from an earlier run, in case the first registration fails.
+    """
 
     def __init__(
         self,
@@ -80,7 +90,10 @@ class Registrar:
         network: Network,
         clock: Clock,
         rng: random.Random,
+        remembered: Callable[[], list[str]] = list,
     ) -> None:
+        self._remembered = remembered
+        self._has_registered = False
         self._addresses = addresses
         self._registration = registration
         self._network = network
@@ -95,6 +108,33 @@ class Registrar:
         MetadataRolledBackError, StaleBrokerEpochError, UnsupportedFeatureError, and ClusterMismatchError if
         all coordinators belong to another cluster.
         """
+        remembered = [] if self._has_registered else self._remembered()
+        session = await (self._search_with_fallback(remembered) if remembered else self._search())
+        self._has_registered = True
+        self._logged_reasons.clear()
+        return session
+
+    async def _search_with_fallback(self, remembered: list[str]) -> OpenSession:
+        try:
+            return await self._search(CONFIGURED_ONLY_S)
+        except TimeoutError:
+            self._fall_back_on(remembered)
+        except ClusterMismatchError:
+            self._fall_back_on(remembered)
+            with suppress(TimeoutError):
+                return await self._search(OWN_CLUSTER_S)
+            raise
+        return await self._search()
+
+    def _fall_back_on(self, remembered: list[str]) -> None:
+        _logger.warning(
+            "no configured coordinator has registered this broker, so it also tries the members that it "
+            "remembers: %s; the setting `coordinators` should lead to all members",
+            ", ".join(remembered),
+        )
+        self._addresses.learn(remembered)
+
+    async def _search(self, timeout_s: float = float("inf")) -> OpenSession:
         search = Search(
             self._addresses,
             self._register_at,
@@ -105,9 +145,7 @@ class Registrar:
             pace=SEARCH,
             discard=lambda session: session.channel.close(),
         )
-        session = await search.run()
-        self._logged_reasons.clear()
-        return session
+        return await search.run(timeout_s=timeout_s)
 
     async def _register_at(self, address: str) -> OpenSession:
         channel = self._network.dial(address)

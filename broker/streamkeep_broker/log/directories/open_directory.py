@@ -26,6 +26,7 @@ from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.directories.origin_note import keep_origin
 from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
 from streamkeep_broker.log.directories.position_file import write_position
+from streamkeep_broker.log.directories.quorum_note import QuorumNote
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
 from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
@@ -80,6 +81,7 @@ class OpenDirectory:
         """
         self.journal: Journal | None = None
         self.position = MetadataPosition()
+        self.quorum_note: QuorumNote | None = None
         self.orphaned: list[str] = []
         self.checkpoint_due = AutoResetEvent()
         self.has_failed_checkpoint = False

@@ -29,6 +29,7 @@ from streamkeep_broker.log.directories.partition_name import (
     parse_directory_name,
 )
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
+from streamkeep_broker.log.directories.quorum_note import QUORUM_NOTE_NAME, QuorumNote, read_quorum_note
 from streamkeep_broker.log.journal.format import BROKEN_SUFFIX, JOURNAL_NAME, RETIRED_JOURNAL_NAME
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
@@ -54,6 +55,7 @@ _OTHER_NAMES = frozenset(
         FILE_NAME,
         POSITION_NAME,
         FLUSH_NOTE_NAME,
+        QUORUM_NOTE_NAME,
         JOURNAL_NAME,
         RETIRED_JOURNAL_NAME,
         "lost+found",
@@ -146,6 +148,7 @@ class Found(NamedTuple):
     checkpoints: dict[str, Checkpoint]
     position: MetadataPosition
     orphaned: list[str]
+    quorum_note: QuorumNote | None
 
 
 class Recovered(NamedTuple):
@@ -161,7 +164,9 @@ class Recovered(NamedTuple):
 
 def list_logs(disk: Disk, path: Path) -> Found:
     """List a log directory and read its checkpoints. Blocking. Raises OSError."""
-    found = Found({}, [], _checkpoints(disk, path), read_position(disk, path), [])
+    found = Found(
+        {}, [], _checkpoints(disk, path), read_position(disk, path), [], read_quorum_note(disk, path)
+    )
     for name in disk.list_directory(path):
         if name.endswith(DELETED_SUFFIX):
             found.deleted.append(name)
