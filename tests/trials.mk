@@ -11,7 +11,7 @@ soak: setup ## Produce and consume under faults, then check the history (MINUTES
 endurance: setup ## Hours of light traffic with default settings, and the servers' memory and open files (MINUTES)
 	@$(BIN)/python -m tests.trials.endurance $(or $(MINUTES),120)
 
-# ONLY is any of moves, restarts, backup, replay, mirror, compacted, streams and queue. SCALE is 0.1,1 by default.
+# ONLY is any of moves, grow, restarts, backup, replay, mirror, compacted, streams and queue. SCALE is 0.1,1 by default.
 size: setup ## Long operations on gigabytes with default settings; needs 24 GB of disk (ONLY, SCALE, CHECKOUT)
 	@$(if $(CHECKOUT),"$(CHECKOUT)"/)$(BIN)/python -m tests.trials.size $(if $(ONLY),--only $(ONLY)) $(if $(SCALE),--scale $(SCALE))
 

@@ -22,6 +22,7 @@ _FINDING: Shape = {
     "end_offset": "number?",
     "text": "text",
 }
+_REMARK: Shape = {"code": "text", "text": "text", "topics": ["text"]}
 _TOPIC_OUTCOME: Shape = {
     "name": "text",
     "id": "text?",
@@ -658,6 +659,14 @@ SHAPES: Mapping[str, Shape] = {
         "sources": {"<setting>": "text"},
         "changed_topics": "number",
         "risks": [{"setting": "text", "effect": "text", "count": "number", "topics": ["text"]}],
+    },
+    "cluster grow": {
+        "added_coordinators": [{"id": "number", "address": "text"}],
+        "moves": [_MOVE],
+        "can_lose_a_machine": "flag?",
+        "bootstrap": "text?",
+        "problems": [_REMARK],
+        "updates": [_REMARK],
     },
     "cluster rebalance": [_MOVE],
     "cluster set-aside": {

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 from streamctl.commands.defaults import defaults
+from streamctl.commands.grow.command import grow
 from streamctl.commands.prepare.command import prepare
+from streamctl.commands.quorum.command import parse_members
 from streamctl.commands.rebalance.command import rebalance
 from streamctl.commands.set_aside import set_aside
 from streamctl.errors import CommandError, ExitCode
@@ -38,6 +40,7 @@ def cluster() -> None:
 
 cluster.add_command(defaults)
 cluster.add_command(prepare)
+cluster.add_command(grow)
 cluster.add_command(rebalance)
 cluster.add_command(set_aside)
 
@@ -148,7 +151,7 @@ def init(invocation: Invocation, /, *, members: tuple[str, ...]) -> None:
     """
     from streamctl.connection import ask
 
-    first = _members(members)
+    first = parse_members(members)
     if not invocation.bootstrap:
         invocation = replace(invocation, bootstrap=",".join(address for _, address in first))
     made = ask(invocation, lambda cluster: cluster.admin.initialize_cluster(first))
@@ -156,18 +159,6 @@ def init(invocation: Invocation, /, *, members: tuple[str, ...]) -> None:
     if invocation.is_data:
         voters = [{"id": number, "address": address} for number, address in first]
         emit(invocation, {"cluster_id": made.cluster_id, "voters": voters})
-
-
-def _members(texts: tuple[str, ...]) -> list[tuple[int, str]]:
-    from streamkeep_common.settings.types import MemberList
-
-    try:
-        members = MemberList().parse(",".join(texts))
-    except ValueError:
-        members = ()
-    if len(members) != len(texts) or not all(address for _, address in members):
-        raise click.UsageError("specify 1 to 7 coordinators as ID@HOST:PORT, each with a distinct id")
-    return list(members)
 
 
 @cluster.command()

@@ -208,6 +208,7 @@ ASKING = {
     "cluster describe": "",
     "cluster features": "",
     "cluster health": "",
+    "cluster grow": "--yes",
     "cluster rebalance": "--yes",
     "cluster set-aside": "off",
     "cluster upgrade": "",

@@ -16,11 +16,12 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from tests.trials.size import applications, buckets, mirrors, replicas, report
+from tests.trials.size import applications, buckets, growing, mirrors, replicas, report
 from tests.trials.size.trial import Trial
 
 PARTS = {
     "moves": (replicas.moves, 20),
+    "grow": (growing.grow, 7),
     "restarts": (replicas.restarts, 11),
     "backup": (buckets.backup, 14),
     "replay": (buckets.replay, 7),

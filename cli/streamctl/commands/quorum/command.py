@@ -20,6 +20,19 @@ if TYPE_CHECKING:
 _id = click.argument("number", type=click.IntRange(1, MAX_ID), metavar="ID")
 
 
+def parse_members(texts: tuple[str, ...]) -> list[tuple[int, str]]:
+    """Parse arguments of the form ID@HOST:PORT. Raises UsageError."""
+    from streamkeep_common.settings.types import MemberList
+
+    try:
+        members = MemberList().parse(",".join(texts))
+    except ValueError:
+        members = ()
+    if len(members) != len(texts) or not all(address for _, address in members):
+        raise click.UsageError("specify 1 to 7 coordinators as ID@HOST:PORT, each with a distinct id")
+    return list(members)
+
+
 @click.group(cls=NounGroup)
 def quorum() -> None:
     """Show and change the quorum of coordinators."""

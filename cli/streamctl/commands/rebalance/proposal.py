@@ -20,7 +20,7 @@ from streamctl.text import brokers_text, counted, size_text
 from streamctl.ui.output import note
 from streamkeep import StreamkeepError
 from streamkeep.admin.placement import reassignments_of
-from streamkeep_common.balance import Racks, Replicas, internal_replicas
+from streamkeep_common.balance import Broker, Racks, Replicas, internal_replicas
 from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
 from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.room import Key, Room
@@ -29,6 +29,8 @@ from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, Reassig
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+
+Planner = Callable[[Iterable[Broker], Iterable[Partition]], list[Move]]
 
 UPKEEP_S = 25.0
 """How long the coordinator may take to extend the internal topics to a broker or a rack that has joined."""
@@ -156,18 +158,19 @@ def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int],
     return replicas, leaders, sizes
 
 
-async def propose_rebalance(cluster: Cluster) -> Proposal:
+async def propose_rebalance(cluster: Cluster, planner: Planner = plan) -> Proposal:
     """Plan a rebalance as soon as the coordinator has placed the internal topics, or after UPKEEP_S."""
-    deadline, proposal = ProgressDeadline(UPKEEP_S, cluster.client.clock), await propose(cluster)
+    deadline = ProgressDeadline(UPKEEP_S, cluster.client.clock)
+    proposal = await propose(cluster, planner=planner)
     if proposal.is_premature:
         note("Waiting for the cluster to extend its internal topics to the new brokers.")
     while proposal.is_premature and not deadline.has_passed:
         await asyncio.sleep(1)
-        proposal = await propose(cluster)
+        proposal = await propose(cluster, planner=planner)
     return proposal
 
 
-async def propose(cluster: Cluster, *, draining: int = 0) -> Proposal:
+async def propose(cluster: Cluster, *, draining: int = 0, planner: Planner = plan) -> Proposal:
     """Plan a rebalance, or only the moves that empty the broker `draining`."""
     described, topics = await asyncio.gather(
         cluster.admin.describe_cluster(), cluster.admin.describe_topics()
@@ -177,7 +180,7 @@ async def propose(cluster: Cluster, *, draining: int = 0) -> Proposal:
     live = [each.broker_id for each in described.brokers if not each.fenced]
     answers = await cluster.admin.describe_all_log_dirs(live) if live else {}
     dirs = {number: each for number, each in answers.items() if not isinstance(each, StreamkeepError)}
-    return proposal_for(described, topics, dirs, draining=draining)
+    return proposal_for(described, topics, dirs, draining=draining, planner=planner)
 
 
 def proposal_for(
@@ -186,6 +189,7 @@ def proposal_for(
     dirs: Mapping[int, Sequence[LogDir]],
     *,
     draining: int = 0,
+    planner: Planner = plan,
 ) -> Proposal:
     """Like `propose`, given the cluster's state. A partition that is being moved counts at its target."""
     for broker in cluster.brokers:
@@ -203,7 +207,7 @@ def proposal_for(
         live = {each.broker_id for each in cluster.brokers if not each.fenced}
         moves = plan_drain(cluster.brokers, listed, draining, live, room, aside=aside)
     else:
-        wanted = (each for each in plan(cluster.brokers, listed) if aside.isdisjoint(each.copies))
+        wanted = (each for each in planner(cluster.brokers, listed) if aside.isdisjoint(each.copies))
         moves = [each.counted_in(room) for each in wanted]
     return Proposal(cluster, room, listed, begun, moves)
 

@@ -21,6 +21,9 @@ from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 LOOK_AHEAD = 100
 """How many waiting moves are considered at a time. Those that copy nothing all start together."""
 
+BURST_S = 0.25
+"""Small moves start together until they have used up this much time at the rate, and not one in each poll."""
+
 
 class MoveTakenOverError(CommandError):
     """Someone else has cancelled or changed a move of the plan, so the rest of the plan must not run."""
@@ -101,6 +104,7 @@ class Schedule:
         passed: list[Move] = []
         blocked: list[Move] = []
         self.is_paced = False
+        due_s = now_s + BURST_S if now_s >= self._paid_until_s else now_s
         for _ in range(min(LOOK_AHEAD, len(self._waiting))):
             move = self._waiting.popleft()
             found = partitions.get(move.key)
@@ -109,7 +113,7 @@ class Schedule:
             if obstacle := self._obstacle_to(move, found, live):
                 self._obstacle = obstacle
                 blocked.append(move)
-            elif move.copies and not self._pay_for(move, now_s):
+            elif move.copies and not self._pay_for(move, now_s, due_s):
                 passed.append(move)
             else:
                 self._running[move.key] = move, found.partition_epoch
@@ -123,18 +127,18 @@ class Schedule:
         self._waiting.append(move)
         self._obstacle = f"{move.key[0]}:{move.key[1]} cannot be moved: {reason}"
 
-    def _pay_for(self, move: Move, now_s: float) -> bool:
+    def _pay_for(self, move: Move, now_s: float, due_s: float) -> bool:
         """Return whether there is a place for the move and the rate allows it, and if so, count its bytes."""
         if (
             len(self._inherited) + sum(bool(each.copies) for each, _ in self._running.values())
             >= self._at_once
         ):
             return False
-        if now_s < self._paid_until_s:
+        if due_s < self._paid_until_s:
             self.is_paced = not self.moving
             return False
         if self._rate_bytes:
-            self._paid_until_s = now_s + move.copied_bytes / self._rate_bytes
+            self._paid_until_s = max(self._paid_until_s, now_s) + move.copied_bytes / self._rate_bytes
         return True
 
     def _obstacle_to(self, move: Move, found: PartitionInfo, live: Collection[int]) -> str:
