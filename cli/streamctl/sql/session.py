@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.advice import column_error_text, notice_text
+from streamctl.sql.binary_output import binary_notices
 from streamctl.sql.coercions import Coerced, coercions_of
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import Node, record_filter
@@ -36,12 +37,15 @@ from streamkeep.blocking import Client
 from streamkeep.datatypes.oddities import declarable
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
+from streamkeep.tables.columns import RECORD_TYPE
 from streamkeep.tables.topic_table import (
     aliases_of,
     fields_of,
+    formats_of,
     quoted,
     report_unfinished,
     with_hints,
+    with_record_type,
     with_text,
 )
 from streamkeep_common.limits import GIB, MIB
@@ -122,7 +126,7 @@ class Session:
         self._needs_hints = False
         """Whether the current statement fails unless the columns that it names have their hinted types."""
         self._aliases: set[str] = set()
-        """The fields' earlier names without which the statement fails. Only these are columns."""
+        """The fields' earlier names, and RECORD_TYPE, which are columns only if the statement needs them."""
         self._narrow_view: str | None = None
         self._cancel = threading.Event()
         self._database = _connect(options)
@@ -263,7 +267,10 @@ class Session:
             if not has_rows and relation.columns in _STATUS_COLUMNS:
                 return None
             result = self._result(relation, as_json=as_json)
-            return replace(result, chunks=_started(result.chunks))
+            chunks = _started(result.chunks)
+            for notice in binary_notices(relation) if as_json else ():
+                self._warn(notice)
+            return replace(result, chunks=chunks)
 
     def _warn_of_aliases(self) -> None:
         """A subquery takes a name that its own table lacks from the outer query, without an error."""
@@ -356,10 +363,16 @@ class Session:
                 raise
 
     def _aliases_in(self, message: str) -> set[str]:
-        """Return the earlier names of fields that DuckDB's error message misses as columns."""
+        """Return the earlier names of fields, and RECORD_TYPE, that DuckDB's error misses as columns."""
         problem = message.partition("\n")[0].lower()
         aliases = chain.from_iterable(map(aliases_of, self._opened.values()))
-        return {each for each in aliases if quoted(each.lower()) in problem}
+        missed = {each for each in (*aliases, RECORD_TYPE) if quoted(each.lower()) in problem}
+        if RECORD_TYPE in missed and not all(formats_of(it).has_record_types for it in self._opened.values()):
+            raise CommandError(
+                f"the column {RECORD_TYPE} needs a schema registry; give --schema-registry URL",
+                ExitCode.USAGE,
+            )
+        return missed
 
     def _use_aliases(self, aliases: set[str]) -> bool:
         """Give the topics' views these further columns. Return whether that is a change."""
@@ -474,6 +487,8 @@ class Session:
             self._tables.append(table := with_hints(table, names, may_be_narrow=True))
         if names := [name for name, it in fields_of(table).items() if it.as_text and name in self._as_text]:
             self._tables.append(table := with_text(table, names))
+        if RECORD_TYPE in self._aliases:
+            self._tables.append(table := with_record_type(table))
         self._in_views[topic] = table
         return table
 

@@ -36,6 +36,8 @@ from streamkeep_common.client_log import get_logger
 _logger = get_logger(__name__)
 
 RECORD_COLUMNS = ("_partition", "_offset", "_timestamp", "_key", "_value", "_headers")
+RECORD_TYPE = "_record_type"
+"""The column with the name of each value's type in its schema. A table has it only on request."""
 TIMESTAMP = pa.timestamp("ms", "UTC")
 HEADERS = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
 BINARY = ColumnType("binary")
@@ -90,6 +92,12 @@ class Columns:
     def with_text(self, names: Collection[str]) -> Columns:
         """Return these columns with the named ones as text, in which each value is as JSON has it."""
         return self._with({name: (name in names and it.as_text) or it for name, it in self.fields.items()})
+
+    def with_record_type(self) -> Columns:
+        """Return these columns with RECORD_TYPE, unless a field has that name."""
+        if RECORD_TYPE in map(str.lower, self.schema.names):
+            return self
+        return replace(self, schema=self.schema.append(pa.field(RECORD_TYPE, pa.string())))
 
     def with_json(self, names: Collection[str]) -> Columns:
         """Return these columns with the named ones as JSON, which holds every value."""

@@ -27,8 +27,9 @@ from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
 from streamkeep.datatypes.declarations import JSON, MAX_DECIMAL_DIGITS, NULL, TEXT, ColumnType, decimal_type
 from streamkeep.datatypes.inference import type_of
 from streamkeep.datatypes.values import decode_leniently, excerpt
-from streamkeep.tables.columns import BINARY, Columns, Field, Sample
+from streamkeep.tables.columns import BINARY, RECORD_TYPE, Columns, Field, Sample
 from streamkeep.tables.formats import Formats, Types, as_bytes
+from streamkeep.tables.frame_losses import RoundedIntegers
 from streamkeep.tables.notices import MAX_NAMED, Notice, missed_notice
 from streamkeep.tables.unsampled import FallbackWatch, position_of
 from streamkeep_common.client_log import get_logger
@@ -150,6 +151,9 @@ class Decoder:
                 arrays.append(self._key_array(keys_of(batches)))
             elif column.name == "_value":
                 arrays.append(self._bytes_array(column, self._value_bytes(values)))
+            elif column.name == RECORD_TYPE:
+                names = self._each(values, self._formats.record_type, "", "a registered schema")
+                arrays.append(pa.array(names, column.type))
             else:
                 items = chain.from_iterable(map(_METADATA[column.name], batches))
                 arrays.append(pa.array(list(items), column.type))
@@ -372,7 +376,7 @@ def to_arrow(
     inferred = sample.columns()
     decoder = Decoder(inferred, inferred.schema, on_error, is_whole=True)
     result = decoder.decode(raw)
-    for notice in decoder.notices():
+    for notice in (*decoder.notices(), *RoundedIntegers(inferred, inferred.schema).notices(result)):
         _logger.warning("%s", notice)
     return result
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from google.protobuf.message import Message
 
@@ -13,6 +13,9 @@ from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.messages import message_json, typed_message
 from streamkeep.datatypes.values import decode_leniently, encode_decoded, excerpt
 from streamkeep.serializers import BYTES, Serializer
+
+if TYPE_CHECKING:
+    from streamkeep.serializers.registry import JsonView
 
 Types = Literal["basic", "full"]
 Typed = tuple[ColumnType | None, Any]
@@ -76,6 +79,23 @@ class Formats:
     def key(self, data: bytes) -> Typed:
         """Return a key's value, which is bytes if it has no type. Raises ValueError."""
         return (None, data) if self.keys is None else self._decode(self.keys, data)
+
+    @property
+    def has_record_types(self) -> bool:
+        return hasattr(self.values, "record_type")
+
+    def record_type(self, data: bytes) -> str | None:
+        """Return the name of a value's type, if `has_record_types`. Raises ValueError."""
+        return cast("JsonView", self.values).record_type(data)
+
+    def key_view(self) -> JsonView | None:
+        """Return a view of the keys through their registry, or else the values', if there is one."""
+        serializer: Any = self.keys or self.values
+        if not hasattr(serializer, "_following"):
+            return None
+        from streamkeep.serializers.registry import JsonView
+
+        return serializer.for_keys() if isinstance(serializer, JsonView) else JsonView(serializer)
 
     def _decode(self, serializer: Any, data: bytes) -> Typed:
         if not self.is_basic and hasattr(serializer, "decode_typed"):

@@ -78,7 +78,7 @@ def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, Co
 def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
     columns = list(zip(relation.columns, relation.types, strict=True))
     for name, column_type in columns:
-        for part in _duckdb_scalars(column_type):
+        for part in duckdb_scalars(column_type):
             if part.id == "time with time zone":
                 raise ValueError(
                     f"column {name!r} has TIMETZ values, which would lose their zone; cast them to VARCHAR"
@@ -106,7 +106,7 @@ def _failing_at_long_intervals(relation: Any) -> Any:
     columns, is_guarded = [], False
     for number, (name, column_type) in enumerate(zip(relation.columns, relation.types, strict=True), 1):
         value = f"#{number}"
-        if any(part.id == "interval" for part in _duckdb_scalars(column_type)):
+        if any(part.id == "interval" for part in duckdb_scalars(column_type)):
             problem = f"column {name!r} {_LONG_INTERVAL}"
             hours = rf"regexp_extract_all({value}::varchar, '(\d+):\d\d:\d\d', 1)::double[]"
             is_long = f"list_max({hours}) >= {2**63 // (3_600 * 10**9)}"
@@ -116,13 +116,13 @@ def _failing_at_long_intervals(relation: Any) -> Any:
     return relation.project(", ".join(columns)) if is_guarded else relation
 
 
-def _duckdb_scalars(column_type: Any) -> Iterator[Any]:
+def duckdb_scalars(column_type: Any) -> Iterator[Any]:
     if column_type.id not in _DUCKDB_NESTED:
         yield column_type
         return
     for _, child in column_type.children:
         if not isinstance(child, int):  # An array's size is listed as a child.
-            yield from _duckdb_scalars(child)
+            yield from duckdb_scalars(child)
 
 
 def _check_polars(frame: Any) -> None:

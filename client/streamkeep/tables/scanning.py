@@ -30,8 +30,8 @@ class ScanStats:
 
     `offsets_planned` is the number of offsets that the reads cover, and `offsets_skipped` the number that a
     query's filter has ruled out without fetching them. `records_nulled` counts the records that
-    `on_error="null"` has changed. Records that were fetched only to infer the types count in
-    `records_sampled`.
+    `on_error="null"` has changed. Records that were fetched only to infer the types, or to check `until`,
+    count in `records_sampled`.
     """
 
     records_read: int = 0
@@ -90,17 +90,17 @@ class _Tail:
     def add(self, batch: ConsumedBatch) -> None:
         """Add the window's next records. If they exceed the room, its oldest are dropped."""
         self._window.append(batch)
-        self._room_bytes -= _value_bytes(batch)
-        while len(self._window) > 1 and self._room_bytes + _value_bytes(self._window[0]) <= 0:
-            self._room_bytes += _value_bytes(self._window.popleft())
+        self._room_bytes -= value_bytes(batch)
+        while len(self._window) > 1 and self._room_bytes + value_bytes(self._window[0]) <= 0:
+            self._room_bytes += value_bytes(self._window.popleft())
 
 
-def _value_bytes(batch: ConsumedBatch) -> int:
+def value_bytes(batch: ConsumedBatch) -> int:
     return sum(map(len, filter(None, batch.values)))
 
 
 def _mean_bytes(batches: Collection[ConsumedBatch]) -> int:
-    return sum(map(_value_bytes, batches)) // sum(map(len, batches)) + 1
+    return sum(map(value_bytes, batches)) // sum(map(len, batches)) + 1
 
 
 class RangeReader:
@@ -150,7 +150,7 @@ class RangeReader:
         with closing(self.read(client, ranges, buffer_bytes=_SAMPLE_BUFFER_BYTES)) as arrivals:
             for batches in arrivals:
                 held += batches
-                size_bytes += sum(map(_value_bytes, batches))
+                size_bytes += sum(map(value_bytes, batches))
                 if size_bytes > SAMPLE_BYTES:
                     return None, sum(map(len, held))
         held.sort(key=lambda batch: (batch.partition, batch.offsets[0]))

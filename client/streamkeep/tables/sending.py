@@ -1,13 +1,13 @@
-"""Sends the rows of an Arrow stream as records with JSON values."""
+"""Sends the rows of an Arrow stream as records with JSON values, or with a registered schema."""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pyarrow as pa
@@ -15,17 +15,23 @@ import pyarrow.compute as pc
 
 import streamkeep
 from streamkeep import blocking
+from streamkeep import serializers as built_in
 from streamkeep.datatypes.arrow_values import arrow_array, column_types, json_values, plain, raw_json
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
 from streamkeep.datatypes.declarations import JSON, TYPES_HEADER, ColumnType, parse_type, types_header
 from streamkeep.datatypes.inference import is_evident
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, read_instant
 from streamkeep.datatypes.values import decode, encode, excerpt, key_of
-from streamkeep.tables.columns import HEADERS, RECORD_COLUMNS
+from streamkeep.tables.columns import HEADERS, RECORD_COLUMNS, RECORD_TYPE
 from streamkeep.tables.formats import as_bytes
+from streamkeep.tables.frame_losses import with_uuids
 from streamkeep.tables.frames import UNNAMED_INDEX, ArrowStream, arrow_reader
-from streamkeep.tables.topic_table import TopicTable
+from streamkeep.tables.schema_encoding import SchemaEncoder
+from streamkeep.tables.topic_table import TopicTable, formats_of
 from streamkeep_common.client_log import get_logger
+
+if TYPE_CHECKING:
+    from streamkeep.serializers.registry import RegistrySerializer
 
 _logger = get_logger(__name__)
 
@@ -41,6 +47,8 @@ def send_table(
     key: str | Sequence[str] | None = None,
     timestamp: str | None = None,
     columns: Mapping[str, str] | None = None,
+    key_serializer: RegistrySerializer | None = None,
+    value_serializer: RegistrySerializer | None = None,
 ) -> int:
     """Send each row as a JSON object, wait until all are acknowledged, and return their number.
 
@@ -49,10 +57,15 @@ def send_table(
     has them, and `_headers` becomes the headers. The columns `_key`, `_timestamp`, `_headers`, `_partition`,
     `_offset` and `_value` are left out of the JSON; other key and timestamp columns stay in it. Times become
     ISO 8601, NaN becomes null, and decimals keep their digits. The values of a `TopicTable` are sent
-    unchanged, so they keep the fields that have no column.
+    unchanged, so they keep the fields that have no column; one with serializers sends what they decode.
 
-    The columns' types are published in the header `streamkeep.types`. `columns` converts columns to other
-    types, as for `TopicTable`. Text declared as "json" is sent as that JSON, and a "double" keeps its NaN.
+    With a `RegistrySerializer` as `value_serializer`, each row is written with its Avro, Protobuf or JSON
+    schema, exactly or not at all. A `key_serializer` gets the value of the column `key`, or a record of the
+    columns if `key` is a list.
+
+    Without a schema, the columns' types are published in the header `streamkeep.types`. `columns` converts
+    columns to other types, as for `TopicTable`. Text declared as "json" is sent as that JSON, and a "double"
+    keeps its NaN.
 
     The producer must not have serializers. Raises ValueError for a column or row that cannot be sent, and the
     error of the first delivery that fails. Earlier rows may have been stored by then; pass a transaction to
@@ -62,7 +75,8 @@ def send_table(
         raise TypeError(
             "send_table takes a blocking producer; with asyncio, use `await send_table_async(...)`"
         )
-    encoder, pending = _Encoder(table, key, timestamp, columns), None
+    serializers = key_serializer, value_serializer
+    encoder, pending = _Encoder(table, key, timestamp, columns, serializers), None
     with encoder.noting_progress():
         while chunk := encoder.next_chunk():
             deliveries = producer.send_many(topic, chunk.values, **chunk.options)
@@ -83,11 +97,14 @@ async def send_table_async(
     key: str | Sequence[str] | None = None,
     timestamp: str | None = None,
     columns: Mapping[str, str] | None = None,
+    key_serializer: RegistrySerializer | None = None,
+    value_serializer: RegistrySerializer | None = None,
 ) -> int:
     """Like `send_table`, for an asyncio producer. The table is read and encoded in another thread."""
     if isinstance(producer, blocking.Producer | blocking.Transaction):  # type: ignore[unreachable]
         raise TypeError("send_table_async takes an asyncio producer; with a blocking one, use send_table")
-    encoder, pending = await asyncio.to_thread(_Encoder, table, key, timestamp, columns), None
+    serializers = key_serializer, value_serializer
+    encoder, pending = await asyncio.to_thread(_Encoder, table, key, timestamp, columns, serializers), None
     with encoder.noting_progress():
         while chunk := await asyncio.to_thread(encoder.next_chunk):
             deliveries = await producer.send_many(topic, chunk.values, **chunk.options)
@@ -117,6 +134,7 @@ class _Encoder:
         key: str | Sequence[str] | None,
         timestamp: str | None,
         columns: Mapping[str, str] | None,
+        serializers: tuple[RegistrySerializer | None, RegistrySerializer | None],
     ) -> None:
         if not isinstance(columns, Mapping | None):
             raise TypeError("columns takes a mapping from names to types, such as {'address': 'json'}")
@@ -124,19 +142,18 @@ class _Encoder:
         reader, implied = (table, {}) if isinstance(table, TopicTable) else arrow_reader(table)
         names = reader.schema.names
         self.rows_sent = 0
-        self._declared = implied | {
-            name: each for name, each in declared.items() if name not in RECORD_COLUMNS
-        }
+        self._declared = implied | {name: it for name, it in declared.items() if name not in RECORD_COLUMNS}
+        self._is_key_record = not isinstance(key, str | None)
         self._key = (key,) if isinstance(key, str) else tuple(key or ())
         if key is None and "_key" in names:
             self._key = ("_key",)
         self._timestamp = "_timestamp" if timestamp is None and "_timestamp" in names else timestamp
         used = [name for name in (*self._key, self._timestamp, *self._declared) if name is not None]
         _check_names(names, used)
-        self._fields = [
-            name for name in names if name not in RECORD_COLUMNS and not UNNAMED_INDEX.match(name)
-        ]
+        left_out = RECORD_COLUMNS if serializers[1] is None else (*RECORD_COLUMNS, RECORD_TYPE)
+        self._fields = [name for name in names if name not in left_out and not UNNAMED_INDEX.match(name)]
         self._types = column_types(reader.schema) | self._declared
+        self._unchecked_bytes = set() if isinstance(table, TopicTable) else self._binary_columns(declared)
         self._unchecked_keys = set(self._key) - self._declared.keys()
         self._nulled: set[str] = set()
         """The columns in which a NaN has been sent as null."""
@@ -149,6 +166,27 @@ class _Encoder:
         self._batches = (
             batch.slice(start, _CHUNK_ROWS) for batch in reader for start in range(0, len(batch), _CHUNK_ROWS)
         )
+        self._use_schemas(table, *serializers)
+
+    def _binary_columns(self, declared: Mapping[str, ColumnType]) -> set[str]:
+        """Return the undeclared columns whose bytes may be UUIDs. Of `_key`, only this can be declared."""
+        names = {name for name in (*self._fields, *self._key) if self._types[name].contains("binary")}
+        if "_key" in names & declared.keys() and declared["_key"].contains("uuid"):
+            self._declared["_key"] = declared["_key"]
+        return names - declared.keys()
+
+    def _use_schemas(
+        self, table: ArrowStream, keys: RegistrySerializer | None, values: RegistrySerializer | None
+    ) -> None:
+        if keys is not None and not self._key:
+            raise ValueError("key_serializer needs a key; name its column with key=")
+        self._key_schema = None if keys is None else SchemaEncoder(keys, "key")
+        self._value_schema = None if values is None else SchemaEncoder(values, "value")
+        if isinstance(table, TopicTable):
+            if keys is None and self._key == ("_key",):
+                _warn_of_decoded(formats_of(table).keys, "key")
+            if values is None:
+                _warn_of_decoded(formats_of(table).values, "value")
 
     @contextmanager
     def noting_progress(self) -> Iterator[None]:
@@ -165,7 +203,27 @@ class _Encoder:
             return None
         options: dict[str, Any] = {"keys": self._keys(batch), "timestamps_ms": self._timestamps_ms(batch)}
         columns = {name: self._column(batch, name) for name in self._fields}
-        return _Chunk(self._values(batch, columns), options | {"headers": self._headers(batch, columns)})
+        self._warn_of_uuids(batch, columns)
+        values = self._values(batch, columns)
+        if self._value_schema:
+            values = self._value_schema.encode(values, self.rows_sent)
+        return _Chunk(values, options | {"headers": self._headers(batch, columns)})
+
+    def _warn_of_uuids(self, batch: pa.RecordBatch, columns: dict[str, list[Any]]) -> None:
+        if not self._unchecked_bytes:
+            return
+        originals = batch["_value"].to_pylist() if "_value" in batch.schema.names else [None] * len(batch)
+        for name in sorted(self._unchecked_bytes):
+            rows = list(zip(columns.get(name) or self._column(batch, name), originals, strict=True))
+            if (meant := with_uuids(self._types[name], rows)) != self._types[name]:
+                self._unchecked_bytes.remove(name)
+                _logger.warning(
+                    "column %r seems to have UUIDs as 16 bytes, as Polars reads them, and bytes are not sent "
+                    "as a UUID's text; pass columns=%s to send that text, or declare it as '%s' to keep them",
+                    name,
+                    {name: str(meant)},
+                    self._types[name],
+                )
 
     def _headers(self, batch: pa.RecordBatch, columns: dict[str, list[Any]]) -> list[Any] | None:
         """Return each row's headers, with the types of the fields.
@@ -182,7 +240,7 @@ class _Encoder:
                 return own
             own = [[each for each in row if each[0] != TYPES_HEADER] for row in own]
         types = {name: self._types[name] for name in columns if self._types[name].kind != "any"}
-        if not types:
+        if not types or self._value_schema:
             return own
         hidden = {name: each for name, each in types.items() if not is_evident(each, columns[name])}
         usual, complete = [types_header(hidden)] if hidden else [], [types_header(types)]
@@ -255,6 +313,8 @@ class _Encoder:
         columns = [self._column(batch, name) for name in self._key]
         for name, values in zip(self._key, columns, strict=True):
             self._warn_of_whole_floats(name, values)
+        if self._key_schema:
+            return self._keys_with_schema(self._key_schema, columns)
         rows = zip(*columns, strict=True)
         return [
             row[0]
@@ -262,6 +322,19 @@ class _Encoder:
             else key_of(dict(zip(self._key, row, strict=True)), self._key)
             for row in rows
         ]
+
+    def _keys_with_schema(self, schema: SchemaEncoder, columns: list[list[Any]]) -> list[bytes | None]:
+        records = [dict(zip(self._key, row, strict=True)) for row in zip(*columns, strict=True)]
+        keys = records if self._is_key_record else columns[0]
+        try:
+            texts = [None if each is None else encode(each) for each in keys]
+        except (TypeError, msgspec.EncodeError):
+            raise self._unencodable(records) from None
+        if self._key == ("_key",) and self._types["_key"].kind == "text":
+            with suppress(ValueError):
+                return schema.encode(texts, self.rows_sent)
+            texts = list(map(as_bytes, keys))  # The text of a key that is not a string is its JSON.
+        return schema.encode(texts, self.rows_sent)
 
     def _warn_of_whole_floats(self, name: str, values: list[Any]) -> None:
         """Judge a key column by its first values. One empty cell makes pandas turn integers into floats."""
@@ -291,6 +364,16 @@ class _Encoder:
                     f"row {row}: {excerpt(value)} in column {self._timestamp!r} {_without_setting(error)}"
                 ) from None
         return times_ms
+
+
+def _warn_of_decoded(serializer: object, part: str) -> None:
+    if serializer not in (None, built_in.BYTES, built_in.STR, built_in.JSON):
+        _logger.warning(
+            "the TopicTable has a %(part)s_serializer, so the %(part)ss that it decodes are sent as JSON or "
+            "text, not as they are stored; to copy the stored bytes, open it without serializers, or to "
+            "write with a schema, pass %(part)s_serializer to send_table",
+            {"part": part},
+        )
 
 
 def _check_names(names: list[str], used: list[str]) -> None:

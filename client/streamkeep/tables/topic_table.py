@@ -24,9 +24,11 @@ from streamkeep.serializers import Serializer
 from streamkeep.tables.columns import Columns, Field, Sample
 from streamkeep.tables.decoding import STORED_KEY, TOMBSTONE, Decoder, OnError, check_on_error
 from streamkeep.tables.formats import Formats, Types
+from streamkeep.tables.frame_losses import RoundedIntegers
 from streamkeep.tables.notices import Notice, OnNotice, withheld_notice
 from streamkeep.tables.scanning import SAMPLE_RECORDS, HeldRecords, RangeReader, Ranges, ScanStats
-from streamkeep.tables.split_keys import SplitKeys
+from streamkeep.tables.split_keys import KeySchemas, SplitKeys
+from streamkeep.tables.time_range import CutOff, TimeRange
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import UnknownPartitionError, UnknownTopicError
@@ -42,6 +44,9 @@ _logger = get_logger(__name__)
 
 _LATEST_BATCH_ROWS = 16_384
 
+_Check = Callable[[Sequence[ConsumedBatch]], Notice | None]
+"""Examines the records of a read, until it has returned a warning."""
+
 
 class TopicTable:
     """The committed records of a topic as an Arrow stream, for pandas, Polars, DuckDB and pyarrow.
@@ -53,6 +58,7 @@ class TopicTable:
     a time, a UUID, a list or a struct. `columns` overrides types or adds fields: it maps names to types such
     as "text", "integer", "double", "timestamp", "json", "decimal(10,2)" or "list<text>". It may name `_key`
     too, and `_value` as "text" or "binary". `key_serializer` and `value_serializer` decode what is not JSON.
+    With a registry's, `record_type=True` adds the column `_record_type`: the name of each value's type.
 
     A record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null. A read
     warns of such values, of columns whose type an odd record has changed, of fields that the sample missed,
@@ -62,6 +68,7 @@ class TopicTable:
     The table covers `partitions` (default: all) from the first record at or after `since`, and stops before
     the first record at or after `until`. Both take a datetime with a time zone, a timedelta before now, or
     milliseconds since 1970. The offsets are fixed when the table is created, and it can be read repeatedly.
+    A read warns if it finds that timestamps are out of order across either bound.
 
     `expected_filter` is a hint that removes no rows: a pyarrow expression on `_partition`, `_offset` and
     `_timestamp` that your queries will use. A small selection, by this hint or by `since`, is fetched once,
@@ -88,6 +95,7 @@ class TopicTable:
         types: Types = "basic",
         key_serializer: Serializer[Any] | None = None,
         value_serializer: Serializer[Any] | None = None,
+        record_type: bool = False,
         on_error: OnError = "raise",
         on_notice: OnNotice | None = None,
         expected_filter: Expression | None = None,
@@ -99,6 +107,8 @@ class TopicTable:
     ) -> None:
         check_on_error(on_error)
         formats = Formats(types, key_serializer, value_serializer)
+        if record_type and not formats.has_record_types:
+            raise ValueError("record_type needs a RegistrySerializer as value_serializer")
         new_sample = partial(
             Sample, columns, formats.following(topic, lambda text: self._notify(Notice(text)))
         )
@@ -114,9 +124,11 @@ class TopicTable:
         self._unreported: set[Decoder] = set()
         with self._connect() as client:
             chosen = self._describe(client, request_timeout_ms, partitions, latest=latest, until=until)
-            self._ranges, self._withheld = _committed_ranges(client, chosen, since_ms, until_ms)
+            self._select_offsets(client, chosen, TimeRange(since_ms, until_ms))
             short = None if self._is_latest else self._short_ranges(client, expected_filter, since_ms)
             self._columns = self._sample(client, new_sample, short).columns()
+        if record_type:
+            self._columns = self._columns.with_record_type()
 
     def __repr__(self) -> str:
         return f"<TopicTable {self._topic}: {', '.join(self.schema.names)}>"
@@ -156,8 +168,8 @@ class TopicTable:
         """
         schema = self.schema if columns is None else pa.schema(map(self.schema.field, columns))
         if self._is_latest:
-            return self._latest_batches(schema, is_whole=columns is None)
-        return self._scan(schema, None, is_whole=columns is None)
+            return self._checked_for_pandas(schema, self._latest_batches(schema, is_whole=columns is None))
+        return self._checked_for_pandas(schema, self._scan(schema, None, is_whole=columns is None))
 
     def to_arrow(self) -> pa.Table:
         """Read the whole table into memory. With full types, the decimals that Streams wrote are numbers here
@@ -192,6 +204,25 @@ class TopicTable:
         self._is_compacted = is_compacted
         self._may_lose_values = is_compacted and until is None
         return _chosen(self._topic, len(info.partitions), partitions)
+
+    def _select_offsets(self, client: Client, partitions: list[TopicPartition], times: TimeRange) -> None:
+        whole, self._withheld = _committed_ranges(client, partitions)
+        rest = {} if times.until_ms is None else _from_time(client, whole, times.until_ms)
+        ranges = {**whole, **{each: range(whole[each].start, it.start) for each, it in rest.items()}}
+        self._ranges = _from_time(client, ranges, times.since_ms) if times.since_ms else ranges
+        self._times, self._cut_off = times, CutOff(times, rest, is_compacted=self._is_compacted)
+        self._cut_off.search(client, self._reader)
+        self._stats.records_sampled += self._cut_off.records_sampled
+
+    def _checked_for_pandas(
+        self, schema: pa.Schema, batches: Generator[pa.RecordBatch, None, None]
+    ) -> Iterator[pa.RecordBatch]:
+        rounded = RoundedIntegers(self._columns, schema)
+        with closing(batches):
+            for batch in batches:
+                for notice in rounded.notices(batch):
+                    self._notify(notice)
+                yield batch
 
     def _short_ranges(
         self, client: Client, expected: Expression | None, since_ms: int | None
@@ -295,18 +326,29 @@ class TopicTable:
                 self._count(offsets_skipped=_size(self._ranges) - _size(ranges))
                 self._warn_of_text(predicate)
                 self._warn_of_transactions(ranges, {} if reads_on else self._withheld)
-                yield from self._decode(client, ranges, decoder, checks_keys=is_latest)
+                for notice in self._cut_off.notices(ranges):
+                    self._notify(notice)
+                checks = self._checks(predicate, is_latest=is_latest)
+                yield from self._decode(client, ranges, decoder, checks)
                 if reads_on:
-                    now, withheld = _committed_ranges(client, list(self._ranges), None, None)
+                    now, withheld = _committed_ranges(client, list(self._ranges))
                     self._warn_of_transactions(_pruned(client, now, predicate), withheld)
                     later = {each: range(self._ranges[each].stop, now[each].stop) for each in now}
-                    yield from self._decode(client, _pruned(client, later, predicate), decoder)
+                    yield from self._decode(client, _pruned(client, later, predicate), decoder, checks)
             decoder.finish()
         except Exception as error:
             self._failure = error
             raise
         finally:
             self._report(decoder)
+
+    def _checks(self, predicate: Predicate | None, *, is_latest: bool) -> list[_Check]:
+        checks: list[_Check] = []
+        if is_latest:
+            checks += [self._split_keys.notice, KeySchemas(self._columns.formats.key_view()).notice]
+        if (since_ms := self._times.since_ms) and (predicate is None or predicate.earliest_ms() < since_ms):
+            checks.append(self._times.early_notice)
+        return checks
 
     def _report(self, decoder: Decoder) -> None:
         with suppress(KeyError):  # Another thread has reported it.
@@ -333,7 +375,7 @@ class TopicTable:
             self._on_notice(notice)
 
     def _decode(
-        self, client: Client, ranges: Ranges, decoder: Decoder, *, checks_keys: bool = False
+        self, client: Client, ranges: Ranges, decoder: Decoder, checks: list[_Check]
     ) -> Iterator[pa.RecordBatch]:
         self._count(offsets_planned=_size(ranges))
         if self._held is not None and self._held.covers(ranges):
@@ -346,9 +388,10 @@ class TopicTable:
             arrivals = self._reader.read(client, ranges)
         with closing(arrivals):
             for batches in arrivals:
-                if checks_keys and (notice := self._split_keys.notice(batches)):
-                    self._notify(notice)
-                    checks_keys = False
+                for check in list(checks):
+                    if notice := check(batches):
+                        self._notify(notice)
+                        checks.remove(check)
                 nulled = decoder.records_nulled
                 rows = decoder.decode(batches)
                 self._count(records_read=len(rows), records_nulled=decoder.records_nulled - nulled)
@@ -395,6 +438,17 @@ def fields_of(table: TopicTable) -> dict[str, Field]:
 def aliases_of(table: TopicTable) -> Mapping[str, str]:
     """Return the column for each name that one of the table's fields had in an earlier schema."""
     return table._columns.aliases
+
+
+def formats_of(table: TopicTable) -> Formats:
+    return table._columns.formats
+
+
+def with_record_type(table: TopicTable) -> TopicTable:
+    """Like `with_text`, for a table that also has the column `_record_type`."""
+    variant = copy(table)
+    variant._columns, variant._failure = table._columns.with_record_type(), None
+    return variant
 
 
 def with_text(table: TopicTable, names: Collection[str]) -> TopicTable:
@@ -508,9 +562,7 @@ def _chosen(topic: str, count: int, partitions: Iterable[int] | None) -> list[To
     return [TopicPartition(topic, number) for number in numbers]
 
 
-def _committed_ranges(
-    client: Client, partitions: list[TopicPartition], since_ms: int | None, until_ms: int | None
-) -> tuple[Ranges, Ranges]:
+def _committed_ranges(client: Client, partitions: list[TopicPartition]) -> tuple[Ranges, Ranges]:
     """Return the offsets to read, and those after them that an open transaction holds back."""
     # In this order, a record that arrives between the two calls is not taken for one that is held back.
     with Consumer(client, isolation="read_uncommitted") as consumer:
@@ -519,9 +571,7 @@ def _committed_ranges(
         starts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
     ranges: Ranges = {each: range(starts[each], ends[each]) for each in partitions}
     withheld = {each: range(ends[each], written[each]) for each in partitions if ends[each] < written[each]}
-    if until_ms is not None:
-        ranges = {each: range(starts[each], at) for each, at in _offsets_at(client, ranges, until_ms).items()}
-    return _from_time(client, ranges, since_ms) if since_ms else ranges, withheld
+    return ranges, withheld
 
 
 def _pruned(client: Client, ranges: Ranges, predicate: Predicate | None) -> Ranges:
