@@ -23,6 +23,7 @@ _MISSING_COLUMN = re.compile(
     r'(?:Referenced (?:column|table)|does not have a column named|Error: Column) "(.+?)"'
 )
 _MISSING_MEMBER = re.compile(r'Could not find key "(.+?)" in struct')
+_PARAMETER = "streamkeep_probe"
 _SAMPLE = "fields are found in a sample of the records"
 
 
@@ -46,16 +47,16 @@ def unknown_type_advice(field: Field, message: str) -> Iterator[Notice]:
 def names_read_as_functions(database: duckdb.DuckDBPyConnection, sql: str) -> Iterator[Notice]:
     """Yield a warning for each name such as `user` that is not a column. This ends any unread result."""
     for name in dict.fromkeys(_BARE_FUNCTION.findall(sql.lower())):
-        # A macro that needs an argument hides the function, so the query binds only if it does not call it.
+        # A macro that needs an argument hides the function, so a call fails with the parameter's name.
         try:
-            database.execute(f'create temporary macro "{name}"(argument) as null')
+            database.execute(f'create temporary macro "{name}"({_PARAMETER}) as null')
         except duckdb.CatalogException:  # The user has defined the name.
             continue
         try:
-            is_column = _binds(database, sql)
+            is_called = _PARAMETER in _binding_error(database, sql)
         finally:
             database.execute(f'drop macro temp.main."{name}"')
-        if not is_column and _binds(database, sql):
+        if is_called:
             problem = f"no sampled record has the field {name!r}, so the query got DuckDB's function {name}()"
             yield Notice(problem, {name: "text"})
 
@@ -82,9 +83,9 @@ def names_read_in_another_case(database: duckdb.DuckDBPyConnection, sql: str, fi
     ]
 
 
-def _binds(database: duckdb.DuckDBPyConnection, sql: str) -> bool:
+def _binding_error(database: duckdb.DuckDBPyConnection, sql: str) -> str:
     try:
         database.sql(f"from (\n{query_of(sql)}\n)")
-    except duckdb.Error:
-        return False
-    return True
+    except duckdb.Error as error:
+        return str(error)
+    return ""

@@ -139,6 +139,8 @@ class Session:
         """The current statement as DuckDB has got it."""
         self._coerced = Coerced()
         """The columns that DuckDB converts in that statement, without being asked."""
+        self._misread: list[Notice] = []
+        """The warnings about names in that statement that do not read the fields of those names."""
         self._failures: list[Exception] = []
         """The errors of the tables that have been reported."""
         self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append)
@@ -184,6 +186,8 @@ class Session:
                 self._statement = without_ending(statement.query)
                 self._use_aliases(set())
                 result = self._start_with_hints(has_rows=has_rows, as_json=as_json)
+                for notice in self._misread:
+                    self._warn(notice)
                 self._warn_of_text()
                 self._warn_of_aliases()
                 if result is not None:
@@ -390,13 +394,10 @@ class Session:
             is_lenient = self._table_options.get("on_error") == "null"
             self._bound = with_stored_text(self._database, sql, self._topic_fields, is_lenient=is_lenient)
         self._coerced = coercions_of(self._database, self._bound)
-        misread = list(names_read_as_functions(self._database, self._bound)) if self._in_views else []
+        self._misread = list(names_read_as_functions(self._database, self._bound)) if self._in_views else []
         for table in self._in_views.values():
-            misread += names_read_in_another_case(self._database, sql, fields_of(table))
-        relation = self._database.sql(self._bound)
-        for notice in misread:
-            self._warn(notice)
-        return relation
+            self._misread += names_read_in_another_case(self._database, sql, fields_of(table))
+        return self._database.sql(self._bound)
 
     def _topic_fields(self, table: Node) -> Fields | None:
         """Return the fields of a table in a syntax tree, if it is a topic that has been opened."""
@@ -564,7 +565,7 @@ class Session:
         """Return the warnings about text that explain an error, as of `avg` of numbers in quotes."""
         if not isinstance(error, duckdb.BinderException | duckdb.DataError | duckdb.InvalidInputException):
             return []
-        notices = [
+        notices = self._misread + [
             notice
             for table in self._in_views.values()
             for name, details in fields_of(table).items()

@@ -134,14 +134,15 @@ def _database():
 
 
 def _load(file, lines):
-    """Give DuckDB the lines as the table `original`, unless it refuses them."""
+    """Give DuckDB the lines as the table `original`. If it refuses their names, that has no fields."""
     file.write_text("\n".join(lines), encoding="utf-8")
     _database().execute("drop table if exists original")
-    source = f"read_json('{file}') positional join read_json_objects('{file}') texts(_value)"
+    texts = f"read_json_objects('{file}') texts(_value)"
     try:
-        _database().execute(f"create table original as from {source}")
+        _database().execute(f"create table original as from read_json('{file}') positional join {texts}")
     except duckdb.Error as error:
         assert "duplicate" in str(error).lower(), error
+        _database().execute(f"create table original as select (_value->'id')::int as id, * from {texts}")
 
 
 def _duckdbs_answer(query, value, kind):

@@ -147,7 +147,7 @@ def test_an_error_that_a_fallback_causes_names_the_odd_record(session_of):
 def test_a_field_that_the_sample_missed_gets_advice(cluster, client, tmp_path, is_console, advice):
     put(client, topic := cluster.topic(), [b'{"s": {"x": 1}}'])
     with Session(client, [topic], Options(str(tmp_path), is_restricted=is_console)) as session:
-        for name in ("rare", "t.rare", "s.rare", "rare.x"):
+        for name in ("rare", "t.rare", "s.rare", "rare.x", "sum(user)", "user::date"):
             with pytest.raises(CommandError, match=advice):
                 rows(session, f'select {name} from "{topic}" t')
         assert rows(session, f'select user from "{topic}", (select 1 as user)') == [("1",)]
