@@ -108,9 +108,9 @@ flights: setup ## A year of flights through six partitions, compared with pandas
 tables: setup ## Flights into pandas, Polars and DuckDB and back, and random predicates (FILE, PREDICATES, SEED)
 	$(BIN)/python -m tests.trials.tables $(if $(FILE),--file "$(FILE)") --predicates $(or $(PREDICATES),300) --seed $(or $(SEED),1)
 
-column-types: setup ## Random tables by every route in and out, and random queries beside DuckDB (EXAMPLES, SEED)
-	tests/connectors/servers.sh postgresql
-	$(BIN)/python -m tests.trials.column_types --examples $(or $(EXAMPLES),2000) --seed $(or $(SEED),0)
+column-types: setup ## Random tables by every route in and out, and random queries beside DuckDB (EXAMPLES, SEED, ONLY=routes, queries or drift)
+	$(if $(filter drift,$(ONLY)),,tests/connectors/servers.sh postgresql)
+	$(BIN)/python -m tests.trials.column_types $(if $(ONLY),--only $(ONLY)) --examples $(or $(EXAMPLES),2000) --seed $(or $(SEED),0)
 
 streams-flights: setup ## Flights through a Streams application that is killed and paused (FILE)
 	$(BIN)/python -m tests.trials.streams.flights $(if $(FILE),"$(FILE)")
