@@ -43,6 +43,7 @@ install_chromium() {
 case $1 in
   website-activity)
     install_chromium
+    .venv/bin/python -c 'from tests.support.clickhouse import install; install()'
     ;;
   metrics)
     tests/connectors/servers.sh postgresql

@@ -11,11 +11,14 @@ ORDERS = [{"id": f"o{each}", "customer": f"zoë-{each % 7}", "express": each % 4
 
 
 def run(reader):
-    requests = []
+    requests, delivered = [], {}
 
     def webhook(request):
-        requests.append((request.headers["Idempotency-Key"], request.json))
-        return Response(status=503 if len(requests) % 70 == 0 else 204)
+        requests.append(key := request.headers["Idempotency-Key"])
+        if len(requests) % 70 == 0:
+            return Response(status=503)
+        delivered.setdefault(key, request.json)
+        return Response(status=204)
 
     def by_customer(orders):
         return sorted(orders, key=itemgetter("customer"))
@@ -30,8 +33,8 @@ def run(reader):
             post(reader.port(8000), "/orders", order)
         parcels = by_customer(each for each in ORDERS if not each["express"])
         what = f"the webhook has {len(parcels)} orders, in order and under one idempotency key each"
-        reader.expect(what, lambda: by_customer(dict(requests).values()), parcels)
-        assert len(requests) > len(parcels), "no failed request was repeated"
+        reader.expect(what, lambda: by_customer(delivered.values()), parcels)
+        assert set(requests) == delivered.keys(), "a request was repeated with another key"
     worker = reader.program("python examples/messaging.py")
     express = {each["id"] for each in ORDERS if each["express"]}
     reader.expect(

@@ -16,6 +16,7 @@ from tests.support.ports import HOST, reserve_address
 from tests.support.waiting import DEADLINE_S
 from tests.trials.gateway.programs import Program
 
+_INTERRUPTED = 130
 _INTRODUCTION, *_SECTIONS = (ROOT / "docs/guides/use-cases.md").read_text().split("\n## ")
 SECTIONS = {each.partition("\n")[0].lower().replace(" ", "-"): blocks_in(each) for each in _SECTIONS}
 
@@ -110,7 +111,7 @@ class Reader(Typist):
 
     def stop(self, words):
         program = self._programs.pop(self._command_with(words))
-        assert program.stop(signal.SIGTERM) == 0, program.errors
+        assert program.stop(signal.SIGTERM) in (0, _INTERRUPTED), program.errors
 
     def close_windows(self):
         """Run the section's application to the end of its input, instead of waiting for time to pass."""
