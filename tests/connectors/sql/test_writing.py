@@ -1,4 +1,4 @@
-"""Records become rows, alike in PostgreSQL and SQLite."""
+"""Records become rows, alike in all databases."""
 
 import pytest
 
@@ -30,7 +30,7 @@ async def test_a_composite_key_is_matched_by_name(delivery, target):
 
 async def test_a_unique_value_can_pass_from_row_to_row(delivery, target):
     target.sql(
-        "create table items (id int primary key, name text unique)",
+        "create table items (id int primary key, name varchar(9) unique)",
         "insert into items values (1, 'a'), (2, 'b')",
     )
     await delivery.run((1, {"name": "spare"}), (2, {"name": "a"}), (1, {"name": "b"}))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import datetime
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Any
@@ -15,18 +15,18 @@ import sqlalchemy as sa
 
 from streamkeep.connect import Rejected
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
-from streamkeep.datatypes.times import TimeFormats, format_of, read_date, read_instant, read_time_of_day
+from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.datatypes.times import format_of, read_date, read_instant, read_time_of_day
 
 
 class Dialect:
     """Describes and writes tables with portable SQL, within the caller's transaction."""
 
-    def __init__(
-        self, connection: sa.Connection, schema: str | None, time_formats: TimeFormats = None
-    ) -> None:
+    def __init__(self, connection: sa.Connection, settings: Settings) -> None:
         self._connection = connection
-        self._schema = schema
-        self._time_formats = time_formats
+        self._settings = settings
+        self._schema = settings.schema
+        self._time_formats = settings.time_format
 
     def describe(self, name: str) -> Table | None:
         inspector = sa.inspect(self._connection)
@@ -71,6 +71,23 @@ class Dialect:
         """
         return []
 
+    def missing_for_offsets(self) -> list[str]:
+        """Return the SQL that an administrator must run before the existing offsets table is safe to use."""
+        return []
+
+    def review(self, table: Table, was_written: Callable[[], bool]) -> dict[str, str | None]:  # noqa: ARG002
+        """Return notices about the table's definition by subject, with None for those that do not apply.
+
+        `was_written` tells whether the connector has written to the table. If not, this may raise Refused.
+        """
+        return {}
+
+    def adapt_new_columns(self, name: str, columns: Sequence[sa.Column[Any]], key: Sequence[str]) -> None:
+        """Change the columns that the table `name` is about to get, where portable types do not suit."""
+
+    def create(self, table: sa.Table) -> None:
+        table.create(self._connection)
+
     def dry_run(self, table: Table) -> None:
         """Test that the table is writable by running statements that affect no rows. This raises any error
         that every real write would hit. The caller rolls back.
@@ -88,7 +105,7 @@ class Dialect:
             if run.other_key:
                 self._delete_by_ambiguous_key(table, run.rows[0], run.other_key)
             else:
-                self._write_run(target, table.key, run)
+                self._write_run(target, table, run)
 
     def _target(self, table: Table) -> sa.TableClause:
         # Untyped columns, because the values are converted already.
@@ -113,24 +130,36 @@ class Dialect:
 
     def _delete_row(self, table: Table, key: Sequence[object]) -> int:
         target = self._target(table)
-        has_key = [target.c[name] == value for name, value in zip(table.key, key, strict=True)]
+        has_key = [
+            target.c[name] == self._as_stored(table, name, value)
+            for name, value in zip(table.key, key, strict=True)
+        ]
         return self._connection.execute(target.delete().where(*has_key)).rowcount
 
-    def _write_run(self, target: sa.TableClause, key: Sequence[str], run: Run) -> None:
+    def _write_run(self, target: sa.TableClause, table: Table, run: Run) -> None:
         labels = [f"streamkeep_value_{number}" for number in range(len(run.columns))]
         binds: dict[str, Any] = dict(zip(run.columns, map(sa.bindparam, labels), strict=True))
         rows = [dict(zip(labels, row, strict=True)) for row in run.rows]
-        has_key = [target.c[name] == binds[name] for name in key]
+        has_key = [target.c[name] == self._as_stored(table, name, binds[name]) for name in table.key]
         insert = target.insert().values(binds)
         if run.is_delete:
             self._connection.execute(target.delete().where(*has_key), rows)
-        elif not key:
-            self._connection.execute(insert, rows)
+        elif not table.key:
+            self._insert_rows(table, run, insert, rows)
         else:
             update = target.update().where(*has_key).values(binds)
             for row in rows:
                 if self._connection.execute(update, row).rowcount == 0:
-                    self._connection.execute(insert, row)
+                    self._insert_rows(table, run, insert, [row])
+
+    def _as_stored(self, table: Table, name: str, value: object) -> object:  # noqa: ARG002
+        """Return an expression that equals the key column `name` in the row that was written with `value`."""
+        return value
+
+    def _insert_rows(
+        self, _table: Table, _run: Run, insert: sa.Insert, rows: Sequence[dict[str, object]], /
+    ) -> None:
+        self._connection.execute(insert, rows)
 
 
 def binary_of(value: bytes) -> bytes:

@@ -5,11 +5,13 @@ by the database.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from importlib.util import find_spec
 from typing import Any, cast
 
 import psycopg
 import sqlalchemy as sa
+from sqlalchemy.engine.interfaces import DBAPIConnection
 
 from streamkeep.connect import Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.database import CONNECTION_DEFAULTS, LOGIN_REFUSED
@@ -28,6 +30,16 @@ _ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
 # Those of statement_timeout and transaction_timeout.
 _TIMEOUT_SQLSTATES = ("57014", "25P04")
 
+MYSQL_NAMES = ("mysql", "mariadb")
+# MySQL's drivers have no common way to report a SQLSTATE, and its SQLSTATE is often the general HY000.
+_MYSQL_ROW_ERRORS = {
+    *(1264, 1265, 1292, 1366, 1367, 1406, 1416, 1690, 3140, 3157),  # A value does not suit its column.
+    *(1267, 1300, 3854, 3988),  # A character is not in the column's character set.
+    *(1364, 1369, 1644, 3819, 4025),  # A missing value, a view's check option, SIGNAL, or a constraint.
+}
+_MYSQL_LOGIN_ERRORS = (1045, 1698)
+_MARIADB_TIMEOUT_ERROR = 1969
+
 
 def create_engine(text: str, policy: Policy) -> sa.Engine:
     try:
@@ -44,6 +56,8 @@ def create_engine(text: str, policy: Policy) -> sa.Engine:
         # A `file:` URI can name a path in other ways, so the worker must allow access to all files.
         policy.checked_file("/" if "uri" in url.query else url.database)
     try:
+        if url.get_backend_name() in MYSQL_NAMES:
+            return _mysql_engine(url, policy)
         return sa.create_engine(url, hide_parameters=True, pool_pre_ping=True)
     except (ImportError, sa.exc.ArgumentError) as error:
         raise Refused(f"cannot use a {url.drivername} URL; is its driver installed? {error}") from error
@@ -74,18 +88,48 @@ def _postgresql_engine(url: sa.URL) -> sa.Engine:
     return engine
 
 
+def _mysql_engine(url: sa.URL, policy: Policy) -> sa.Engine:
+    if "local_infile" in url.query:
+        policy.checked_file("/")  # The server could then ask the driver for any file.
+    if url.drivername in MYSQL_NAMES and find_spec("MySQLdb") is None:  # SQLAlchemy's default driver.
+        url = url.set(drivername=f"{url.drivername}+pymysql")
+    engine = sa.create_engine(url, hide_parameters=True, pool_pre_ping=True)
+    sa.event.listen(engine, "connect", _configure_mysql)
+    return engine
+
+
+def _configure_mysql(connection: DBAPIConnection, _: object) -> None:
+    with closing(connection.cursor()) as cursor:
+        # A writer that is cut off must release its offset row, and an ALTER that waits blocks all readers.
+        cursor.execute("set wait_timeout = 60, lock_wait_timeout = 60")
+        cursor.execute("select @@log_bin and @@binlog_format = 'STATEMENT'")
+        [(logs_statements,)] = cursor.fetchall()
+        if not logs_statements:
+            # Otherwise an UPDATE that finds no row locks a gap, and tasks that share a table deadlock.
+            cursor.execute("set session transaction isolation level read committed")
+
+
+def _mysql_error_number(cause: BaseException | None) -> object:
+    """Return the server's error number if the error comes from a driver for MySQL, and otherwise None."""
+    if cause is None or not any(name in type(cause).__module__.lower() for name in MYSQL_NAMES):
+        return None
+    return getattr(cause, "errno", None) or next(iter(cause.args), None)
+
+
 @contextmanager
 def translated_errors() -> Iterator[None]:
     try:
         yield
     except (sa.exc.DBAPIError, psycopg.Error) as error:
         cause = _driver_error(error)
-        if (
+        if _mysql_error_number(cause) in _MYSQL_LOGIN_ERRORS or (
             isinstance(cause, psycopg.OperationalError)
             and not cause.sqlstate
             and LOGIN_REFUSED.search(str(cause))
         ):
             raise Refused(f"cannot log in to the database; check url: {cause}") from error
+        if _mysql_error_number(cause) == _MARIADB_TIMEOUT_ERROR:
+            raise TooSlow(f"the database failed: {cause}") from error
         if timeout := _timeout_behind(error):
             raise TooSlow(f"the database failed: {timeout}") from error
         raise Unavailable(f"the database failed: {cause}") from error
@@ -105,8 +149,10 @@ def rejecting_bad_rows(hint: str = "") -> Iterator[None]:
     except (sa.exc.DBAPIError, psycopg.Error) as error:
         cause = _driver_error(error)
         sqlstate = getattr(cause, "sqlstate", None) or ""
-        if sqlstate.startswith(_ROW_SQLSTATES) or isinstance(
-            error, sa.exc.DataError | sa.exc.IntegrityError | psycopg.DataError
+        if (
+            sqlstate.startswith(_ROW_SQLSTATES)
+            or _mysql_error_number(cause) in _MYSQL_ROW_ERRORS
+            or isinstance(error, sa.exc.DataError | sa.exc.IntegrityError | psycopg.DataError)
         ):
             raise Rejected(f"the record does not fit its table: {cause}{hint}") from error
         raise

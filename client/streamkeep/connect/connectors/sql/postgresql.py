@@ -24,7 +24,8 @@ from streamkeep.connect.connectors.sql.literals import (
 )
 from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
-from streamkeep.datatypes.times import TimeFormats, format_of
+from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.datatypes.times import format_of
 
 COPY_FROM_ROWS = 500
 """The minimum number of rows to write with COPY. Fewer do not justify the temporary table that it needs."""
@@ -160,10 +161,8 @@ class PostgresDialect(Dialect):
     """Describes and writes PostgreSQL tables, using ON CONFLICT, pipelining and COPY where a table allows
     them."""
 
-    def __init__(
-        self, connection: sa.Connection, schema: str | None, time_formats: TimeFormats = None
-    ) -> None:
-        super().__init__(connection, schema, time_formats)
+    def __init__(self, connection: sa.Connection, settings: Settings) -> None:
+        super().__init__(connection, settings)
         self._driver = cast(psycopg.Connection[Any], connection.connection.driver_connection)
         self._cursor = psycopg.RawCursor(self._driver)
         self._known_traits: dict[str, _Traits] = {}

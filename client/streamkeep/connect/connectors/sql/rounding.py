@@ -23,9 +23,13 @@ def postgresql_rounding(output: str, modifier: int) -> Rounds | None:
         scale = ((modifier - 4) & 0x7FF ^ 0x400) - 0x400  # The lowest eleven bits, with a sign.
         return partial(exceeds_scale, scale)
     if output in _TIME_OUTPUTS:
-        excess = re.compile(rb":\d\d[.,]\d{%d}0*[1-9]" % (modifier if modifier >= 0 else _MICROSECOND_DIGITS))
-        return lambda value: excess.search(value) is not None
-    return {"float4out": _exceeds_float, "float8out": exceeds_double}.get(output)
+        return time_rounding(modifier if modifier >= 0 else _MICROSECOND_DIGITS)
+    return {"float4out": exceeds_float, "float8out": exceeds_double}.get(output)
+
+
+def time_rounding(second_digits: int) -> Rounds:
+    excess = re.compile(rb":\d\d[.,]\d{%d}0*[1-9]" % second_digits)
+    return lambda value: excess.search(value) is not None
 
 
 def exceeds_scale(scale: int, value: bytes) -> bool:
@@ -51,7 +55,7 @@ def exceeds_sqlite_numeric(value: bytes) -> bool:
     return not (digits.isdigit() and len(digits) < 20 and int(digits) < 2**63) and exceeds_double(value)
 
 
-def _exceeds_float(value: bytes) -> bool:
+def exceeds_float(value: bytes) -> bool:
     for number in _numbers(value):
         stored = array("f", [float(number)])[0]
         printed = (Decimal(f"{stored:.{digits}g}") for digits in range(1, _FLOAT_DIGITS + 1))

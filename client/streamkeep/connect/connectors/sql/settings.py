@@ -16,7 +16,8 @@ from streamkeep.datatypes.times import check_formats
 @dataclass
 class Settings(RegistrySettings):
     url: Secret
-    """`postgresql://user:password@host/database`, `sqlite:///file.db`, or another SQLAlchemy URL."""
+    """`postgresql://user:password@host/database`, the same with `mysql` or `mariadb`, `sqlite:///file.db`,
+    or another SQLAlchemy URL."""
     table: str = "{topic}"
     """The name of the table to write to. `{topic}` stands for the topic's name, and `{table}` for the part
     after its last dot. In both, `.` and `-` become `_`. Topics that would share a table in this way are
@@ -48,6 +49,13 @@ class Settings(RegistrySettings):
     time_format: str | dict[str, str] | None = None
     """The format of times that are neither ISO 8601 nor epoch milliseconds: a unit such as `seconds`, or a
     `strptime` format. Give one for all date and timestamp columns, or a table of formats by column."""
+    binary_format: dict[str, Literal["base64", "text"]] = field(default_factory=dict)
+    """MySQL and MariaDB: whether a binary column's strings are decoded or stored as they are, by column. The
+    default is `base64`, but `text` for a key column of any type except `BLOB`."""
+    timestamp_zone: Literal["utc", "server"] | None = None
+    """MySQL and MariaDB: with `utc`, the default, a `TIMESTAMP` column gets the record's instant. With
+    `server`, the server takes the time in UTC for its local time. Required for a `TIMESTAMP` in a table's
+    key, unless the server's zone is UTC."""
 
     def __post_init__(self) -> None:
         check_formats(self.time_format)

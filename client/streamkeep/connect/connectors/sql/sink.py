@@ -28,7 +28,7 @@ _CLOSE_TIMEOUT_S = 2
 
 @dataclass
 class Sql(Settings, TransactionalSink):
-    """Writes JSON records as rows to PostgreSQL, SQLite or another SQL database, exactly once."""
+    """Writes JSON records as rows to PostgreSQL, MySQL, MariaDB, SQLite or another database, exactly once."""
 
     identity_settings = ("table", "schema")
 
@@ -55,6 +55,7 @@ class Sql(Settings, TransactionalSink):
         await check_registry(self, self.context)
         routed = await self._routed_topics()
         await self._open_and_run(lambda writer: writer.check(routed))
+        await self._post_notices()
 
     async def _routed_topics(self) -> list[str]:
         topics = list(self.context.topics)
@@ -107,8 +108,15 @@ class Sql(Settings, TransactionalSink):
         try:
             await self._run(lambda writer: writer.write(span, records))
         finally:  # A table is created even if its first write fails.
-            while self._writer.notices:
-                await self.context.notices.post(*self._writer.notices.popitem())
+            await self._post_notices()
+
+    async def _post_notices(self) -> None:
+        while self._writer.notices:
+            subject, text = self._writer.notices.popitem()
+            if text is None:
+                await self.context.notices.withdraw(subject)
+            else:
+                await self.context.notices.post(subject, text)
 
     @property
     def ignores_tombstones(self) -> bool:

@@ -16,7 +16,7 @@ from sqlalchemy.dialects.postgresql import JSONB
 
 from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.dialect import Dialect
-from streamkeep.connect.connectors.sql.engine import create_engine, rejecting_bad_rows
+from streamkeep.connect.connectors.sql.engine import MYSQL_NAMES, create_engine, rejecting_bad_rows
 from streamkeep.connect.connectors.sql.fitting import (
     fitted,
     for_new_table,
@@ -24,6 +24,7 @@ from streamkeep.connect.connectors.sql.fitting import (
     with_written_names,
 )
 from streamkeep.connect.connectors.sql.keys import wider_key
+from streamkeep.connect.connectors.sql.mysql import MysqlDialect
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -48,7 +49,11 @@ from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
 
-_DIALECTS: dict[str, type[Dialect]] = {"postgresql": PostgresDialect, "sqlite": SqliteDialect}
+_DIALECTS: dict[str, type[Dialect]] = {
+    "postgresql": PostgresDialect,
+    "sqlite": SqliteDialect,
+    **dict.fromkeys(MYSQL_NAMES, MysqlDialect),
+}
 _PRIVILEGES = {"upsert": ("SELECT", "INSERT", "UPDATE", "DELETE"), "insert": ("SELECT", "INSERT")}
 MAX_NAME_BYTES = 63
 """The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
@@ -89,8 +94,8 @@ class Writer:
         self._context = context
         self._begun: set[str] = set()
         """The tables that have existed, or whose topics the connector had read before this run."""
-        self.notices: dict[str, str] = {}
-        """The notices that the caller has yet to post, by subject."""
+        self.notices: dict[str, str | None] = {}
+        """The notices that the caller has yet to post, by subject. None withdraws one."""
 
     def close(self) -> None:
         self._engine.dispose()
@@ -140,7 +145,8 @@ class Writer:
     def stored_offset(self, partition: Partition, *, may_repeat: bool = False) -> int:
         with self._engine.begin() as connection:
             if self._look_up_offsets(connection) is None:
-                self._offsets.table.create(connection)
+                self._dialect(connection).create(self._offsets.table)
+            _require(self._dialect(connection).missing_for_offsets())
             if may_repeat:
                 self._offsets.refuse_namesake(connection, partition)
             offset = self._offsets.read(connection, partition)
@@ -199,10 +205,13 @@ class Writer:
             self._offsets.require_columns(table.columns)
         else:
             table = self._keyed(table)
+            self._review(connection, table)
         adds_columns = settings.auto_create and not is_offsets
         missing = dialect.missing_setup(table) + dialect.missing_for_some_records(
             table, adds_columns=adds_columns
         )
+        if is_offsets:
+            missing += dialect.missing_for_offsets()
         if table.key:
             missing += dialect.missing_for_deletes(table)
         if not missing:
@@ -233,6 +242,7 @@ class Writer:
             return None  # The table does not exist yet, and the records are all tombstones.
         self._begun.add(name)
         table = self._keyed(table)
+        self._review(connection, table)
         self._notice_wider_key(table, entries)
         dialect = self._dialect(connection)
         _require(dialect.missing_setup(table))
@@ -243,6 +253,12 @@ class Writer:
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         return table, runs
+
+    def _review(self, connection: sa.Connection, table: Table) -> None:
+        def was_written() -> bool:
+            return table.name in map(self._settings.table_of, self._offsets.written_topics(connection))
+
+        self.notices |= self._dialect(connection).review(table, was_written)
 
     def _notice_recreated(self, name: str) -> None:
         self.notices[f"table:{name}"] = (
@@ -300,7 +316,7 @@ class Writer:
         """Return the types for new columns that their JSON values alone do not give."""
         fields = {field for entry in entries for field in entry.fields or ()}
         database, has_schemas = self._engine.name, self._settings.schema_registry is not None
-        is_wanted = has_schemas and database in _DIALECTS
+        is_wanted = has_schemas and database in ("postgresql", "sqlite")
         is_wanted |= self._settings.types == "full" and database == "postgresql"
         if not is_wanted or (table and all(map(table.column_of, fields))):
             return {}
@@ -319,8 +335,11 @@ class Writer:
         records: Sequence[Record],
     ) -> bool:
         settings, types = self._settings, self._new_types(table, entries, records)
+        dialect = self._dialect(connection)
         if table is not None:
             columns = _new_columns(connection, table, (entry.fields or {} for entry in entries), types)
+            if columns:
+                dialect.adapt_new_columns(name, columns, ())
             return _add_columns(connection, settings.schema, table, columns)
         key = self._key(name, ())
         rows = [
@@ -329,13 +348,9 @@ class Writer:
             if entry.fields is not None
         ]
         if rows:
-            _create_table(
-                connection,
-                settings.schema,
-                name,
-                key,
-                _new_columns(connection, Table(name, {}, ()), rows, types),
-            )
+            columns = _new_columns(connection, Table(name, {}, ()), rows, types)
+            dialect.adapt_new_columns(name, columns, key)
+            dialect.create(_new_table(settings.schema, name, key, columns))
         return bool(rows)
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
@@ -374,7 +389,7 @@ class Writer:
 
     def _dialect(self, connection: sa.Connection) -> Dialect:
         kind = _DIALECTS.get(connection.dialect.name, Dialect)
-        return kind(connection, self._settings.schema, self._settings.time_format)
+        return kind(connection, self._settings)
 
     def _is_new_file(self) -> bool:
         """Return whether the database URL names a SQLite file that does not exist yet and that connecting
@@ -419,16 +434,10 @@ def _require(statements: Sequence[str]) -> None:
         raise Unavailable("\n  ".join([lead, *dict.fromkeys(statements)]))
 
 
-def _create_table(
-    connection: sa.Connection,
-    schema: str | None,
-    name: str,
-    key: Sequence[str],
-    columns: list[sa.Column[Any]],
-) -> None:
+def _new_table(schema: str | None, name: str, key: Sequence[str], columns: list[sa.Column[Any]]) -> sa.Table:
     if not columns or not set(key) <= {column.name for column in columns}:
         raise Rejected(f"cannot create the table {name} from a record without {', '.join(key) or 'fields'}")
-    sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key)).create(connection)
+    return sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key))
 
 
 def _add_columns(
