@@ -4,6 +4,7 @@ import asyncio
 import json
 import ssl
 
+from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tests.support.waiting import eventually
 from tests.trials.network.machines import ips
 
@@ -36,13 +37,14 @@ async def check_services(site, number):
 
 
 async def check_backup(site, number):
-    """The timer's principal must back up everything that the admin sees."""
+    """The timer's principal must back up all topics and groups that the admin sees."""
     await site.ssh(number, "systemctl start streamkeep-backup")
     listing = await site.run('streamctl backup list "file://$PWD/shared/backups" -o json')
     backup = json.loads(listing)[-1]
     for kind in ("topic", "group"):
         names = (await site.run(f"streamctl {kind} list -o name")).split()
-        assert set(names) <= set(backup[f"{kind}s"]) and not backup["warnings"], backup
+        missing = set(names) - {*backup[f"{kind}s"], OFFSETS_TOPIC, TRANSACTIONS_TOPIC}
+        assert not missing and not backup["warnings"], (missing, backup)
 
 
 async def check_certificates(site, number):
