@@ -1,28 +1,33 @@
-"""Stream processing: departures and their mean delay, by carrier and scheduled hour.
+"""Stream processing: each carrier's departures and delays, from a table of flights whose rows change.
 
-streamctl topic create flights
-echo '{"carrier": "UA", "dep_delay": 4, "time_hour": "2013-01-01T10:00:00Z"}' | streamctl produce flights
+streamctl topic create flights --set cleanup_policy=compact
+echo '{"carrier": "UA", "dep_delay": 4}' | streamctl produce flights --key '{"id":1}'
 streamctl streams run examples/stream_processing.py --until end
 streamctl consume delays --exit-at-end
 """
 
-from datetime import datetime
-
 from msgspec import Struct
 
-from streamkeep.streams import App, count, mean, tumbling
+from streamkeep.streams import App, count, mean, total
+
+
+class FlightKey(Struct, frozen=True):
+    id: int
 
 
 class Flight(Struct):
     carrier: str
     dep_delay: int | None
-    time_hour: datetime
 
 
 app = App("delays")
-flights = app.stream("flights", value=Flight, time=lambda flight: flight.time_hour)
-hours = flights.key_by(lambda flight: flight.carrier).window(tumbling("1h"), grace="2h")
-hours.agg(departures=count(), minutes_late=mean(lambda flight: flight.dep_delay)).to("delays")
+flights = app.table("flights", key=FlightKey, value=Flight)
 
-# A flight that is reported more than two hours after its scheduled hour has ended is kept here.
-hours.late.to("too-late")
+# A flight that is corrected, deleted or given to another carrier leaves the totals that it was part of.
+flights.group_by(lambda flight: flight.carrier).agg(
+    departures=count(),
+    total_minutes_late=total(lambda flight: flight.dep_delay),
+    minutes_late=mean(lambda flight: flight.dep_delay),
+).to("delays")
+
+flights.filter(lambda flight: (flight.dep_delay or 0) > 120).to("too-late")

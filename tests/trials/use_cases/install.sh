@@ -54,6 +54,8 @@ case $1 in
     from_debian rsyslogd rsyslog rsyslog-kafka libestr0 libfastjson4 librdkafka1 libsasl2-2
     ;;
   stream-processing)
+    hash java mvn # The recipe's own command fetches Debezium.
+    tests/connectors/servers.sh mysql
     tests/connectors/servers.sh postgresql
     ;;
 esac

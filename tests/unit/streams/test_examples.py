@@ -7,7 +7,6 @@ from examples import (
     messaging,
     metrics,
     orders_with_customers,
-    stream_processing,
     website_activity,
 )
 
@@ -50,16 +49,6 @@ def test_errors_of_both_formats_make_a_burst():
         test.advance("6m")
         assert windows(test, "error-bursts") == [("db", {"errors": 3, "examples": ["disk full", "again"]})]
         assert (len(test.read("logs")), test.read("unparsed-logs")) == (4, [(None, "torn")])
-
-
-def test_delays_are_by_scheduled_hour():
-    with stream_processing.app.test() as test:
-        for delay, hour in ((4, 10), (None, 10), (0, 13), (200, 10)):
-            test.send(
-                "flights", {"carrier": "UA", "dep_delay": delay, "time_hour": f"2013-01-01T{hour}:00:00Z"}
-            )
-        assert windows(test, "delays") == [("UA", {"departures": 2, "minutes_late": 4.0})]
-        assert [flight["dep_delay"] for _, flight in test.read("too-late")] == [200]
 
 
 def test_an_account_is_never_overdrawn():
