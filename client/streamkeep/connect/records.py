@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
+from itertools import repeat
 from operator import length_hint
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar, overload
 
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 
@@ -55,6 +56,49 @@ class DecodedRecord(Record):
 
     def copy(self) -> DecodedRecord:
         return replace(self, headers=list(self.headers))
+
+
+@dataclass(slots=True)
+class ColumnarRecords(Sequence[Record]):
+    """Records of one partition, stored as parallel lists. A Record is created each time that one is read.
+
+    Creating them is most of the work of a sink that only forwards values. Such a sink sets
+    `accepts_columnar`, and reads the values with `values_of`.
+    """
+
+    topic: str
+    partition: int
+    values: list[bytes | None] = field(default_factory=list)
+    keys: list[bytes | None] = field(default_factory=list)
+    timestamps_ms: list[int] = field(default_factory=list)
+    headers: list[Sequence[tuple[str, bytes]]] = field(default_factory=list)
+    offsets: list[int] = field(default_factory=list)
+
+    def __len__(self) -> int:
+        return len(self.offsets)
+
+    def __iter__(self) -> Iterator[Record]:
+        *contents, offsets = self._columns()
+        return map(Record, repeat(self.topic), *contents, repeat(self.partition), offsets)
+
+    @overload
+    def __getitem__(self, at: int) -> Record: ...
+
+    @overload
+    def __getitem__(self, at: slice) -> ColumnarRecords: ...
+
+    def __getitem__(self, at: int | slice) -> Record | ColumnarRecords:
+        if isinstance(at, slice):
+            return ColumnarRecords(self.topic, self.partition, *(each[at] for each in self._columns()))
+        value, key, timestamp_ms, headers, offset = (each[at] for each in self._columns())
+        return Record(self.topic, value, key, timestamp_ms, headers, self.partition, offset)
+
+    def __delitem__(self, at: slice) -> None:
+        for each in self._columns():
+            del each[at]
+
+    def _columns(self) -> tuple[list[Any], ...]:
+        return self.values, self.keys, self.timestamps_ms, self.headers, self.offsets
 
 
 @dataclass(slots=True)
@@ -133,4 +177,14 @@ def size_of(records: Sequence[Record]) -> int:
     """Return the total size in bytes of the records' keys and values. A key or value that has no length, such
     as None, counts as zero.
     """
+    if isinstance(records, ColumnarRecords):
+        return total_length(records.values) + total_length(records.keys)
     return sum([length_hint(each.value) + length_hint(each.key) for each in records])
+
+
+def total_length(column: Sequence[bytes | None]) -> int:
+    return sum(map(len, filter(None, column)))
+
+
+def values_of(records: Sequence[Record]) -> Sequence[bytes | None]:
+    return records.values if isinstance(records, ColumnarRecords) else [each.value for each in records]

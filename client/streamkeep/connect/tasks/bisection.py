@@ -46,14 +46,14 @@ class Bisector:
         self._recover = recover
         self._failures = 0
 
-    async def call_in_parts(self, span: Range, records: Sequence[Record]) -> list[Record]:
+    async def call_in_parts(self, span: Range, records: Sequence[Record]) -> Sequence[Record]:
         """Pass the records to the sink, splitting them in halves whenever a call fails, and return the
         records that it accepted. The successful calls together cover the offset range `span`, in order and
         without gaps.
         """
         while self._allows(len(records)) or not _can_split(records):
             if (error := await self._attempt(span, records)) is None:
-                return list(records)
+                return records
             blamed = _rejected_offsets(error, records) or ([] if _can_split(records) else _offsets(records))
             if not blamed:
                 break
@@ -62,7 +62,7 @@ class Bisector:
         middle = offsets[len(offsets) // 2]
         cut = bisect_left(records, middle, key=offset_of)
         first = await self.call_in_parts(span._replace(end=middle), records[:cut])
-        return first + await self.call_in_parts(span._replace(start=middle), records[cut:])
+        return [*first, *await self.call_in_parts(span._replace(start=middle), records[cut:])]
 
     async def call_whole(self, span: Range, records: Sequence[Record]) -> list[Record]:
         """Remove bad records until the sink accepts all remaining records in a single call, and return those

@@ -8,7 +8,6 @@ from bisect import bisect_left
 from collections import defaultdict
 from contextlib import suppress
 from itertools import repeat
-from operator import attrgetter
 
 import msgspec
 
@@ -16,7 +15,7 @@ from streamkeep._cluster.cluster_view import ClusterView
 from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.connect.connector import Batching
 from streamkeep.connect.errors import Unavailable
-from streamkeep.connect.records import Partition, Range, Record, size_of
+from streamkeep.connect.records import ColumnarRecords, Partition, Range, Record, size_of, total_length
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
@@ -65,7 +64,7 @@ class PartitionBuffer:
         """
         self.recoveries = 0
         """How many forced recoveries the partition had been through at this buffer's latest write."""
-        self.records: list[Record] = []
+        self.records = ColumnarRecords(partition.topic, partition.number)
         self.since_s = 0.0
         self.deletions = DeletionWatch()
 
@@ -76,9 +75,8 @@ class PartitionBuffer:
     def add(self, batch: ConsumedBatch, now_s: float) -> None:
         if not self.records:
             self.since_s = now_s
-        records = records_of(batch)
-        self.records += records
-        self.bytes += size_of(records)
+        _append(self.records, batch)
+        self.bytes += total_length(batch.values) + total_length(batch.keys or ())
 
     def due(self, limits: Batching, now_s: float, *, forced: bool) -> Range | None:
         """Return the range of offsets that should be written to the sink now, or None to keep buffering. With
@@ -95,19 +93,23 @@ class PartitionBuffer:
             return None
         return Range(self.partition, self.start, self._end_within(limits) if is_full else self.end)
 
-    def take(self, span: Range) -> list[Record]:
-        count = bisect_left(self.records, span.end, key=attrgetter("offset"))
-        taken, self.records = self.records[:count], self.records[count:]
+    def take(self, span: Range) -> ColumnarRecords:
+        count = bisect_left(self.records.offsets, span.end)
+        taken = self.records[:count]
+        del self.records[:count]
         self.bytes = self.bytes - size_of(taken) if self.records else 0
         return taken
 
     def _end_within(self, limits: Batching) -> int:
-        size = 0
-        for count, record in enumerate(self.records):
-            if count and (count >= limits.max_records or size >= limits.max_bytes):
-                return offset_of(record)
-            size += len(record.value or b"") + len(record.key or b"")
-        return self.end
+        """Return the end of the shortest range of at least one record that reaches a limit."""
+        values, keys, count, size = self.records.values, self.records.keys, 0, 0
+        for step in (256, 1):  # Measuring many records at once is several times faster.
+            while (end := count + step) < min(limits.max_records, len(values)):
+                larger = size + total_length(values[count:end]) + total_length(keys[count:end])
+                if larger >= limits.max_bytes:
+                    break
+                count, size = end, larger
+        return self.records.offsets[count + 1] if count + 1 < len(values) else self.end
 
 
 class SinkInput:
@@ -199,9 +201,20 @@ def metadata_of(committed: CommittedOffset) -> SinkMetadata | None:
 
 
 def records_of(batch: ConsumedBatch) -> list[Record]:
-    headers = map(batch.headers.get, range(len(batch)), repeat(()))
-    topic, number, keys = repeat(batch.topic), repeat(batch.partition), batch.keys or repeat(None)
-    return list(map(Record, topic, batch.values, keys, batch.timestamps_ms, headers, number, batch.offsets))
+    records = ColumnarRecords(batch.topic, batch.partition)
+    _append(records, batch)
+    return list(records)
+
+
+def _append(records: ColumnarRecords, batch: ConsumedBatch) -> None:
+    count = len(batch)
+    records.values += batch.values
+    records.keys += batch.keys or repeat(None, count)
+    records.timestamps_ms += batch.timestamps_ms
+    records.headers += (
+        map(batch.headers.get, range(count), repeat(())) if batch.headers else repeat((), count)
+    )
+    records.offsets += batch.offsets
 
 
 def offset_of(record: Record) -> int:

@@ -84,8 +84,11 @@ class SinkWriter:
         self._progress.records += len(records)
         self._progress.bytes += size_of(records)
 
-    async def _transformed(self, originals: Sequence[Record]) -> tuple[list[Record], list[FailedRecord]]:
+    async def _transformed(self, originals: Sequence[Record]) -> tuple[Sequence[Record], list[FailedRecord]]:
         """Decode and transform the records. Those that fail are returned as they are stored."""
+        if getattr(self.sink, "accepts_columnar", False) and not (self._decoder or self._factory.transforms):
+            return originals, []
+        originals = list(originals)
         if self._decoder is None:
             await self._fields.check(originals, published_columns(originals, have_schemas=False))
             return transform_all(self._factory.transforms, originals)

@@ -45,7 +45,9 @@ class Endpoint:
         self._tokens = _possible_secrets(url, credentials.values())
         self._tls = _tls_context(settings.ca_file, context) if url.scheme == "https" else None
         # Unlike the library's client, its transport logs no URL, keeps no cookie and follows no redirect.
-        self._transport = httpx2.AsyncHTTPTransport(verify=self._tls or True)
+        self._transport = httpx2.AsyncHTTPTransport(
+            verify=self._tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        )
 
     async def aclose(self) -> None:
         await self._transport.aclose()

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import msgspec
 
 from streamkeep.connect import Partition, Record, Rejected
+from streamkeep.connect.records import values_of
 from streamkeep.connect.schemas import registry_hint
 
 _check_json = msgspec.json.Decoder(msgspec.Raw).decode
@@ -32,7 +33,7 @@ def json_lines(records: Sequence[Record]) -> bytes:
     Raises Rejected for values that are not JSON, because a server could read one as several rows, or as the
     beginning of the next row.
     """
-    values = [each.value for each in records if each.value is not None]
+    values = [each for each in values_of(records) if each is not None]
     try:
         deque(map(_check_json, values), maxlen=0)
     except _NOT_JSON:

@@ -28,6 +28,7 @@ class HttpSink(Settings, Sink):
     """Posts records to a URL, one at a time or as batches of JSON lines, at least once."""
 
     identity_settings = ("url",)
+    accepts_columnar = True
     ignores_tombstones = True
 
     def __post_init__(self) -> None:
