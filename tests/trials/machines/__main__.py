@@ -42,9 +42,10 @@ async def start_one_machine(site):
 
 async def grow(site, admin):
     async def has_begun_to_copy():
-        return any(len(topic.partitions[0].replicas) > 1 for topic in await admin.describe_topics(names))
+        topics = await admin.describe_topics(names)
+        return any(len(each.replicas) > 1 for topic in topics for each in topic.partitions)
 
-    names = (await site.run("streamctl topic list -o name")).split()
+    names = [each.name for each in await admin.list_topics() if not each.internal]
     installing, (preview, growing), updating = steps("From one to three")
     await follow(site, installing)
     await admin.wait_for_brokers(len(NUMBERS), timeout_ms=120_000)

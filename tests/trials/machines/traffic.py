@@ -3,7 +3,7 @@
 import sys
 import time
 
-from tests.support.waiting import eventually, until
+from tests.support.waiting import eventually
 from tests.trials.machines.applications import COUNTS, JOBS
 from tests.trials.network.clients.librdkafka import admin_settings
 from tests.trials.network.history import PARTITIONS, topics_of
@@ -32,10 +32,14 @@ class Traffic(Load):
 
     async def report(self, what, start_s):
         """Wait until every lane goes on, and print each client's longest pause since `start_s`."""
+
+        async def check():
+            self._count_lanes()
+            stuck = [lane for lane, times in self.history.times.items() if times[-1] < now_s]
+            assert not stuck, f"{what}: these have not resumed: {stuck}"
+
         now_s = time.perf_counter()
-        await until(
-            lambda: self._count_lanes() and all(it[-1] > now_s for it in self.history.times.values()), 120
-        )
+        await eventually(check, 90)
         pauses = self.pauses(start_s)
         longest = {name: max(s for lane, s in pauses.items() if lane.client == name) for name in self.clients}
         print(f"{what}: longest pause of {', '.join(f'{name} {s:.1f} s' for name, s in longest.items())}")
