@@ -25,7 +25,7 @@ _STATUSES = {ExitCode.NOT_FOUND: 404, ExitCode.UNAVAILABLE: 503}
 _AUDITED = (
     *("subject", "version", "permanent", "level", "name", "id", "topic", "destination", "setting", "verb"),
     *("principal", "operation", "resource_type", "deny", "prefix", "host"),
-    *("partition", "partitions", "offset", "position", "plan", "transaction", "until"),
+    *("partition", "partitions", "offset", "position", "plan", "transaction", "until", "to_partition"),
 )
 """The fields that say what a form changes. Others may hold records or secrets."""
 

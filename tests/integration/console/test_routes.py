@@ -60,6 +60,14 @@ CASES = {
     "POST /search": Case(READERS, "topic=shop&value=first"),
     "POST /topics/{topic}/produce": Case(WRITERS, form={"value": "{}"}),
     "POST /topics/{topic}/resend": Case("admin", f"{RECORD}&destination=shop"),
+    "GET /topics/{topic}/edit": Case(READERS, RECORD),
+    "POST /topics/{topic}/edit": Case(
+        "admin", f"{RECORD}&destination=shop", {"value": "{}", "edited_value_format": "text"}
+    ),
+    "POST /topics/{topic}/tombstone": Case("", RECORD),  # It has no key; see test_browser_records.py.
+    "GET /topics/{topic}/empty": Case(DESCRIBERS),
+    "POST /topics/{topic}/empty": Case("", form={"confirm": "shop", "plan": "[]", "id": "of another topic"}),
+    "POST /topics/{topic}/settings/plan": Case(OPERATORS, "setting=retention_ms&value=1d"),
     "POST /topics/{topic}/settings": Case(OPERATORS, "setting=retention_ms&value=1d", topic="shop-ROLE"),
     "POST /topics/{topic}/partitions": Case(OPERATORS, "partitions=2", topic="shop-ROLE"),
     "POST /topics/{topic}/delete": Case(OPERATORS, form={"confirm": "shop-ROLE"}, topic="shop-ROLE"),

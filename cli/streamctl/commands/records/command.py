@@ -23,7 +23,7 @@ from streamctl.ui.output import emit, note
 from streamctl.ui.positions import parse_position
 
 if TYPE_CHECKING:
-    from streamctl.commands.records.deletion import Deletion
+    from streamctl.reports.record_deletions import Deletion
 
 
 @click.group(cls=NounGroup)
@@ -107,14 +107,14 @@ def delete(
     been deleted. The reported counts are numbers of offsets, so a partition that is compacted or has
     transactions may lose fewer records. The unfinished jobs that queues would lose are counted first.
     """
-    from streamctl.commands.records.deletion import (
+    from streamctl.connection import ask
+    from streamctl.reports.affected_jobs import record_deletion_warnings
+    from streamctl.reports.record_deletions import (
         apply_deletions,
         deletions_summary,
         deletions_table,
         plan_deletions,
     )
-    from streamctl.connection import ask
-    from streamctl.reports.affected_jobs import record_deletion_warnings
 
     position = parse_position(before, "--before", discards=True)
     planned = ask(invocation, lambda cluster: plan_deletions(cluster, names, position))

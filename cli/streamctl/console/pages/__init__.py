@@ -8,6 +8,7 @@ from streamctl.console.pages import (
     mirrors,
     overview,
     queues,
+    record,
     records,
     schemas,
     session,
@@ -31,4 +32,4 @@ NAVIGATION = (
     cluster.section,
     access.section,
 )
-SECTIONS = (*NAVIGATION, records.section, session.section)
+SECTIONS = (*NAVIGATION, records.section, record.section, session.section)

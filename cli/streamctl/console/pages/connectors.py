@@ -5,6 +5,7 @@ The console cannot create connectors, because that would let its users run any p
 
 from __future__ import annotations
 
+from streamctl.console.definitions import settings_of, topics_of
 from streamctl.console.listing import Grid, Shown, url
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.visit import Visit
@@ -62,8 +63,14 @@ async def connectors(visit: Visit) -> Values:
 async def connector(visit: Visit) -> Values:
     found, now_ms = await connector_status(visit.cluster, visit.required("name")), round(visit.now_s * 1_000)
     details = [(task, task_details(task, now_ms, with_traceback=False)) for task in found.tasks]
+    definition, snapshot = found.entry.definition, await visit.snapshot()
+    group = snapshot.groups.get(definition.group)
+    uses = topics_of(definition, snapshot.topics, group.topics if group else ())
+    topics = [(name if name in snapshot.topics else Shown(name), use) for name, use in uses.items()]
     return {
         "connector": found,
+        "topics": visit.listing(Grid(("TOPIC", "USE"), topics), "topics"),
+        "settings": visit.listing(Grid(("SETTING", "VALUE"), settings_of(definition)), "settings"),
         "tasks": visit.listing(tasks_table(found, now_ms)),
         "details": [each for each in details if each[1]],
     }

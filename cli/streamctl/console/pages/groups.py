@@ -10,7 +10,7 @@ from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.charts import history_chart
 from streamctl.console.history import LAG
-from streamctl.console.listing import PAGE_ROWS, group_url, listing
+from streamctl.console.listing import PAGE_ROWS, Grid, Shown, group_url, listing, topic_url
 from streamctl.console.rendering import plural
 from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
@@ -76,13 +76,25 @@ async def group(visit: Visit) -> Values:
         "summary": summary,
         "topics": sorted({each.topic for each in view.partitions}),
         "chart": None if summary is not None and summary.is_partial else chart,
-        "partitions": visit.listing(lag_table(view), "partitions"),
+        "partitions": visit.listing(_lag_grid(view), "partitions"),
         "members": visit.listing(members_table(view.info.members), "members"),
         "is_shared": is_share_group(view.info),
         "is_queue": view.info.protocol_type == QUEUE_PROTOCOL_TYPE,
         "queues": visit.listing(queues_grid(queues_table(view.queues)), "queues"),
         "configs": visit.listing(configs_table(view), "configs"),
     }
+
+
+def _lag_grid(view: GroupView) -> Grid:
+    """Link each committed offset to the records from there on."""
+    table, rows = lag_table(view), []
+    for each, row in zip(view.partitions, table.rows, strict=True):
+        cells: dict[str, object] = dict(zip(table.columns, row, strict=True))
+        if each.committed is not None:
+            href = topic_url(each.topic, partition=each.partition, **{"from": each.committed})
+            cells["COMMITTED"] = Shown(f"{each.committed:,}", each.committed, href)
+        rows.append(list(cells.values()))
+    return Grid(table.columns, rows, table.optional)
 
 
 @section.route("POST", "/group/plan")

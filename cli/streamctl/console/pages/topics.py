@@ -4,24 +4,35 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+import msgspec
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
-from streamctl.console.listing import Grid, group_url, links, rate_text, size, topic_url
+from streamctl.console.listing import PAGE_ROWS, Grid, group_url, links, listing, rate_text, size, topic_url
 from streamctl.console.rendering import plural
-from streamctl.console.retention import check_retention, retention_findings
+from streamctl.console.retention import check_retention, retention_findings, shortening_warnings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
-from streamctl.reports.affected_jobs import topic_deletion_warnings
+from streamctl.reports.affected_jobs import record_deletion_warnings, topic_deletion_warnings
+from streamctl.reports.record_deletions import (
+    Deletion,
+    apply_deletions,
+    deletions_summary,
+    deletions_table,
+    plan_deletions,
+)
 from streamctl.reports.removed_readers import removal_warning
 from streamctl.reports.retention.notices import holders_table
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
+from streamctl.selection.offset_grammar import Kind, Position
 from streamctl.text import setting_text, size_text
-from streamkeep.admin.settings import source_name
+from streamkeep.admin.settings import overrides_in, source_name
+from streamkeep_common.holds import ends_hold
 from streamkeep_common.settings.topic import RETAIN_FOR, TOPIC_SETTINGS
+from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
 
@@ -98,7 +109,7 @@ async def settings(visit: Visit) -> Values:
 
     return {
         "summary": (await visit.snapshot()).topics.get(visit.topic),
-        "names": [each.name for each in found],
+        "names": {it.name: f"{it.name} (now {setting_text(it.name, it.value) or 'empty'})" for it in found},
         "changed": visit.listing(grid(defaults=False), "changed"),
         "defaults": visit.listing(grid(defaults=True), "defaults"),
     }
@@ -123,6 +134,26 @@ async def create(visit: Visit) -> Done:
     return Done(f"Created topic {name}.", topic_url(name))
 
 
+@section.route("POST", "/topics/{topic}/settings/plan")
+async def plan_setting(visit: Visit) -> Response:
+    """Validate a change, and return the form that makes it. The form asks first if records could be lost."""
+    admin, name, value = visit.cluster.admin, visit.required("setting"), visit.text("value").strip()
+    topic = await visit.cluster.topic(visit.topic)
+    change = AlterTopicSettings(
+        name=topic.name, set={name: value} if value else {}, unset=[] if value else [name]
+    )
+    await admin.alter_topic_settings(topic.name, set=change.set, unset=change.unset, validate_only=True)
+    warnings = []
+    if name in TOPIC_SETTINGS and (now := (await admin.describe_topic_settings(topic.name)).get(name)):
+        new = TOPIC_SETTINGS[name].canonical(value) if value else now.default_value
+        warnings = shortening_warnings(name, now.value, new)
+    if name == RETAIN_FOR and (warning := await removal_warning(visit.cluster, topic.name, value)):
+        warnings.append(warning)
+    if topic.deletion_hold.cause and ends_hold(change, overrides_in(topic)):
+        warnings.append("This ends the topic's hold on deletion, so its retention applies again.")
+    return HTMLResponse(visit.render("parts/setting_plan.html", name=name, value=value, warnings=warnings))
+
+
 @section.action("/topics/{topic}/settings")
 async def alter(visit: Visit) -> Done:
     admin, name, value = visit.cluster.admin, visit.required("setting"), visit.text("value").strip()
@@ -141,6 +172,44 @@ async def add_partitions(visit: Visit) -> Done:
     return Done(
         f"Topic {visit.topic} now has {plural(total, 'partition')}.", topic_url(visit.topic, "partitions")
     )
+
+
+@section.route("GET", "/topics/{topic}/empty")
+async def plan_emptying(visit: Visit) -> Response:
+    """Preview `records delete --before end`, with the form fields that delete exactly those records."""
+    topic = await visit.cluster.topic(visit.topic)
+    planned = await plan_deletions(visit.cluster, [topic.name], Position(Kind.END))
+    ends = {each.topic_partition: each.before_offset for each in planned if each.records}
+    table = deletions_table(planned[:PAGE_ROWS])
+    values = {
+        "summary": deletions_summary(planned),
+        "deletions": listing(Grid(table.columns[1:], [row[1:] for row in table.rows]), "", {}),
+        "unlisted": max(0, len(planned) - PAGE_ROWS),
+        "warnings": await record_deletion_warnings(visit.cluster, ends),
+        "plan": msgspec.json.encode(planned).decode(),
+        "topic_id": topic.topic_id.hex(),
+    }
+    return HTMLResponse(visit.render("parts/emptying.html", **values))
+
+
+@section.action("/topics/{topic}/empty")
+async def empty(visit: Visit) -> Done:
+    visit.confirm(visit.topic)
+    topic = await visit.cluster.topic(visit.topic)
+    stale = CommandError(
+        "nothing was deleted, because this topic has not been previewed; open the dialog again",
+        ExitCode.USAGE,
+    )
+    try:
+        planned = msgspec.json.decode(visit.text("plan"), type=list[Deletion])
+    except msgspec.DecodeError:
+        raise stale from None
+    if visit.text("id") != topic.topic_id.hex() or any(
+        it.topic_partition.topic != topic.name for it in planned
+    ):
+        raise stale
+    done = await apply_deletions(visit.cluster, planned)
+    return Done(f"Deleted {deletions_summary(done)}.", topic_url(topic.name))
 
 
 @section.route("GET", "/topics/{topic}/losses")

@@ -53,13 +53,30 @@ async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
             if subject or message:
                 raise _refusal(f"subject '{named}' does not exist")
             return text.encode()
-        try:
-            return await asyncio.to_thread(_encode, writer, schema_id, message, sample, (part, text))
-        except ValueError as error:  # Its message describes the schema.
-            hidden = f"the {part} does not fit schema {schema_id}, which you may not read"
-            raise _refusal(str(error) if await may_read_id(visit, schema_id) else hidden) from None
+        return await _with_schema(visit, schema_id, message, sample, (part, text))
     except SchemaRegistryError as error:
         raise CommandError(f"nothing was sent, because {error.message}; {_AS_TYPED}") from error
+
+
+async def encoded_like(visit: Visit, stored: bytes | None, *, part: str, text: str) -> bytes:
+    """Encode JSON with the very schema of `stored`, which need not be the topic's. Raises CommandError."""
+    if not (visit.console.options.registry and stored and stored.startswith(b"\0")):
+        raise _refusal(f"this record's {part} has no schema; {_AS_TYPED}")
+    try:
+        return await _with_schema(visit, int.from_bytes(stored[:5]), "", stored, (part, text))
+    except SchemaRegistryError as error:
+        raise CommandError(f"nothing was sent, because {error.message}") from error
+
+
+async def _with_schema(
+    visit: Visit, schema_id: int, message: str, sample: bytes | None, typed: tuple[str, str]
+) -> bytes:
+    writer = json_writer(visit.console.options.registry)
+    try:
+        return await asyncio.to_thread(_encode, writer, schema_id, message, sample, typed)
+    except ValueError as error:  # Its message describes the schema.
+        hidden = f"the {typed[0]} does not fit schema {schema_id}, which you may not read"
+        raise _refusal(str(error) if await may_read_id(visit, schema_id) else hidden) from None
 
 
 def _encode(

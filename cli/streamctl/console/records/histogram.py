@@ -8,7 +8,7 @@ from itertools import accumulate, pairwise
 
 from streamctl.cluster import Cluster
 from streamctl.console.charts import Chart
-from streamctl.selection.offset_grammar import Kind, parse_offsets
+from streamctl.console.records.ranges import Bounds
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamctl.text import seconds_text
 from streamkeep import AtTime, TopicPartition
@@ -28,18 +28,18 @@ _MAX_TIME_MS = 253_402_300_799_000
 _STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400)
 
 
-async def records_over_time(cluster: Cluster, topic: TopicInfo, offsets: str) -> Chart | None:
+async def records_over_time(cluster: Cluster, topic: TopicInfo, bounds: Bounds) -> Chart | None:
     """Return a bar chart of the topic's records by timestamp, or None if there are no records to chart.
 
-    `offsets` is a range in the syntax of `consume -O`, and limits the chart if its bounds are times. The bars
-    count offsets, so they are approximate after compaction or with unordered timestamps.
+    `bounds` limit the chart if they are times. The bars count offsets, so they are approximate after
+    compaction or with unordered timestamps.
     """
     led = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader]
     found = await find_offsets(cluster, led)
     known = {name: each for name, each in found.items() if isinstance(each, PartitionOffsets)}
     sizes = {name: each.latest - each.earliest for name, each in known.items() if each.latest > each.earliest}
     sampled = sorted(sizes, key=lambda name: -sizes[name])[:MAX_PARTITIONS]
-    edges_ms = await _edges_ms(cluster, sampled, offsets)
+    edges_ms = await _edges_ms(cluster, sampled, bounds)
     if not edges_ms:
         return None
 
@@ -57,7 +57,7 @@ async def records_over_time(cluster: Cluster, topic: TopicInfo, offsets: str) ->
     return Chart(title, "", [each / 1_000 for each in edges_ms], {"records": [*counts, None]}, as_bars=True)
 
 
-async def _edges_ms(cluster: Cluster, partitions: Sequence[TopicPartition], offsets: str) -> Sequence[int]:
+async def _edges_ms(cluster: Cluster, partitions: Sequence[TopicPartition], bounds: Bounds) -> Sequence[int]:
     """Return the timestamps of the boundaries between the histogram's bars, which fall on round times."""
     firsts = await cluster.admin.list_offsets(dict.fromkeys(partitions, AtTime(0)))
     lasts = await cluster.admin.list_offsets(dict.fromkeys(partitions, "max_timestamp"))
@@ -70,11 +70,9 @@ async def _edges_ms(cluster: Cluster, partitions: Sequence[TopicPartition], offs
     if not times_ms:
         return []
     first_ms, last_ms = min(times_ms), min(max(times_ms), _MAX_TIME_MS)
-    wanted = parse_offsets(offsets or "start", now_ms=cluster.client.clock.now_ms())
-    if wanted.start.kind is Kind.TIME:
-        first_ms = max(first_ms, wanted.start.value)
-    if wanted.stop is not None and wanted.stop.kind is Kind.TIME:
-        last_ms = min(last_ms, wanted.stop.value - 1)
+    first_ms = max(first_ms, bounds.since_ms or 0)
+    if bounds.until_ms is not None:
+        last_ms = min(last_ms, bounds.until_ms - 1)
     if first_ms > last_ms:
         return []
     least_s = (last_ms - first_ms) / 1_000 / MAX_BARS

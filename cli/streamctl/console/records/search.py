@@ -16,7 +16,8 @@ import msgspec
 from msgspec import Struct
 
 from streamctl.cluster import Cluster
-from streamctl.console.records.scanning import Found, Query, run
+from streamctl.console.records.query import Found, Query
+from streamctl.console.records.scanning import run
 from streamctl.errors import CommandError, error_text
 from streamctl.sql.restricted import child_environment
 from streamkeep import Admin, Client, StreamkeepError

@@ -46,6 +46,11 @@ def whole_text(data: bytes | None) -> str | None:
     return None if data is None else data.decode(errors="backslashreplace")
 
 
+def key_text(data: bytes | None) -> str:
+    """Return a whole key on one line, as the filter for an exact key takes it."""
+    return escape_line(whole_text(data) or "")
+
+
 def formats_of(data: bytes) -> list[str]:
     """Return the formats that can show a value, the most suitable first."""
     try:

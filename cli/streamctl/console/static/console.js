@@ -109,6 +109,12 @@ function setParameter(name, value) {
   history.replaceState(null, "", url);
 }
 
+// A search's URL has only the fields that are in use, so that it is fit for sharing.
+$("#filters")?.addEventListener("formdata", ({ formData }) => {
+  for (const [name, value] of [...formData]) if (value === (name.endsWith("_format") ? "auto" : "")) formData.delete(name);
+  if (!["key", "value", "header"].some((name) => formData.has(name))) formData.delete("mode");
+});
+
 // --- Charts ---
 
 const plots = new Map();
@@ -202,9 +208,9 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
 });
 
 // A tall dialog would hide its answer below the window's edge.
-for (const answer of document.querySelectorAll("dialog .answer")) {
-  new MutationObserver(() => answer.scrollIntoView({ block: "nearest" })).observe(answer, { childList: true });
-}
+new MutationObserver((changes) => {
+  changes.find(({ target }) => target.matches(".answer:not(:empty)"))?.target.scrollIntoView({ block: "nearest" });
+}).observe(document.body, { childList: true, subtree: true });
 
 // --- Streams: lines of JSON, each with HTML for one element ---
 
@@ -291,9 +297,10 @@ async function copy(button) {
 
 function openDialog(dialog) {
   dialog.showModal();
-  for (const losses of dialog.querySelectorAll("[data-losses]")) {
-    losses.textContent = "Counting the jobs that this would drop…";
-    htmx.trigger(losses, "count");
+  dialog.querySelector(".answer")?.replaceChildren();
+  for (const part of dialog.querySelectorAll("[data-waiting]")) {
+    part.textContent = part.dataset.waiting;
+    htmx.trigger(part, "opened");
   }
 }
 
@@ -308,6 +315,7 @@ document.addEventListener("click", ({ target }) => {
   if (button?.dataset.open) openDialog(document.getElementById(button.dataset.open));
   else if (button?.matches("[data-close]") || target.id === "go-to") target.closest("dialog").close();
   else if (button?.matches("[data-close-detail]")) closeDetail();
+  else if (button?.matches("[data-more]")) button.ariaExpanded = button.ariaExpanded === "false";
   else if (button?.matches("[data-copy]")) copy(button);
   else if (button?.matches("[data-stop]")) running?.abort();
   else if (target.closest("#rows tr")) selectRow(target.closest("#rows tr"), target);
@@ -333,4 +341,6 @@ document.addEventListener("keydown", (event) => {
 });
 
 drawCharts();
+// On a phone the sections are one row, which scrolls.
+$(".sidebar nav").scrollLeft = ($(".sidebar [aria-current]")?.offsetLeft ?? 0) - innerWidth / 2;
 document.querySelectorAll("[data-start]").forEach(stream);

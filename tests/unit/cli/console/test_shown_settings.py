@@ -1,0 +1,48 @@
+"""What the console says about the settings of connectors and topics."""
+
+import pytest
+
+from streamctl.console.definitions import settings_of, topics_of
+from streamctl.console.retention import shortening_warnings
+from streamkeep.connect.settings.definition import Definition
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        {"api_key": "hunter2"},
+        {"accounts": [{"Password": "hunter2"}]},
+        {"url": "https://hunter2@example.com/a"},
+        {"url": "https://example.com/a?sig=hunter2"},
+        {"url": "https://example.com/a?user=a@b&sig=hunter2"},
+        {"dsn": "host=${env:HOST} pwd = hunter2"},
+        {"environment": {"X": "hunter2"}},
+        {"command": ["tap-shop", "-p", "hunter2"]},
+    ],
+)
+def test_a_secret_that_a_connector_does_not_declare_is_hidden_too(config):
+    plain = {"key": "id", "token": "${env:TOKEN}"}
+    shown = dict(settings_of(Definition(name="a", connector="tap", config=config | plain)))
+    assert "hunter2" not in str(shown)
+    assert {name: shown[f"config.{name}"] for name in plain} == plain
+
+
+def test_a_connectors_topics_include_those_of_a_pattern_or_a_prefix():
+    sink = Definition(name="a", connector="sql", topics=("x",), topic_pattern="y.*", dead_letters="z")
+    assert topics_of(sink, [], ["y1"]) == {"x": "reads", "y1": "reads", "z": "dead letters"}
+    assert list(topics_of(Definition(name="a", connector="postgres"), ["a.public.t", "ab"], [])) == [
+        "a.public.t"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "longer", "shorter"),
+    [
+        ("retention_ms", "1000", "7"),
+        ("retention_bytes", "-1", "0"),
+        ("cleanup_policy", "compact", "compact,delete"),
+    ],
+)
+def test_only_a_change_that_keeps_less_is_questioned(name, longer, shorter):
+    assert shortening_warnings(name, longer, shorter)
+    assert not shortening_warnings(name, shorter, longer) + shortening_warnings(name, shorter, shorter)
