@@ -4,14 +4,19 @@ import asyncio
 from functools import partial
 
 from streamctl.shapes import SHAPES
+from tests.support.cli import program
 from tests.support.cli.conforming import faults
-from tests.support.cli.program import Streamctl
+from tests.support.cli.program import STREAMCTL, Streamctl
 from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster
 from tests.support.processes.growing import hold_back_machines
 
 
-async def test_refusals_and_the_preview_change_nothing_and_growing_names_what_to_update(tmp_path):
+async def test_refusals_and_the_preview_change_nothing_and_growing_names_what_to_update(
+    tmp_path, monkeypatch
+):
+    no_wait = "import streamctl.commands.grow.running as it; it.CLIENTS_LEARN_S = 0"
+    monkeypatch.setattr(program, "STREAMCTL", (*STREAMCTL[:-1], f"{no_wait}; {STREAMCTL[-1]}"))
     cluster = Cluster(tmp_path, coordinators=3, brokers=3)
     kafka = [reserve_address() for _ in cluster.brokers]
     for broker, address in zip(cluster.brokers.values(), kafka, strict=True):

@@ -88,6 +88,20 @@ def test_no_write_fails_while_growing_is_killed_and_repeated_and_then_any_machin
     on_one_machine(story, seed=lost)
 
 
+def test_a_running_client_that_was_given_only_the_first_machine_outlives_it_as_soon_as_growing_ends():
+    async def story(world, cluster):
+        machine = world.simulation.machine("application")
+        client = Client(FIRST, network=machine.network, clock=machine.clock, rng=machine.rng)
+        async with client, Producer(client) as producer:
+            await (await producer.send("t", b"before", partition=0))
+            await world.start_machines()
+            await grow(cluster)
+            world.lose_machine(1)
+            assert (await asyncio.wait_for(await producer.send("t", b"after", partition=0), 20)).offset == 1
+
+    on_one_machine(story)
+
+
 def test_topics_that_are_created_during_and_after_growing_get_three_replicas_unless_left_out():
     async def story(world, cluster):
         admin = cluster.admin

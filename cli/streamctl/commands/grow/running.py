@@ -22,6 +22,7 @@ from streamctl.selection.topic_names import matching
 from streamctl.text import brokers_text
 from streamctl.ui.output import note
 from streamkeep import Admin, StreamkeepError
+from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.admin.settings import Settings
 from streamkeep_common.errors import NotInitializedError
 from streamkeep_common.limits import MIB
@@ -32,6 +33,9 @@ SMALL_BYTES, SMALL_AT_ONCE = 4 * MIB, 32
 
 MAX_PASSES = 4
 """Later passes grow the topics that were created during earlier ones. A program may never stop doing so."""
+
+CLIENTS_LEARN_S = REFRESH_INTERVAL_S + 2
+"""A running SDK client may know only the old coordinators until it next refreshes its metadata."""
 
 POLL_S = 1.0
 
@@ -108,6 +112,8 @@ async def check_newcomer(admin: Admin, number: int, address: str, cluster_id: st
 async def grow_cluster(cluster: Cluster, growth: Growth, pace: Pace, *, stall_timeout_s: float) -> list[Move]:
     """Carry out the plan, also for topics that are created meanwhile, and return the moves that were made."""
     await _grow_quorum(cluster, growth, stall_timeout_s)
+    clock = cluster.client.clock
+    known_at_s = clock.monotonic() + CLIENTS_LEARN_S
     made: list[Move] = []
     for number in range(MAX_PASSES):
         proposal = await _propose_moves(cluster, growth.servers, growth.left_out)
@@ -117,6 +123,10 @@ async def grow_cluster(cluster: Cluster, growth: Growth, pace: Pace, *, stall_ti
         proposal.check(pace.at_once)
         await _move(cluster, proposal, pace, stall_timeout_s)
         made += proposal.moves
+    # An interrupted run or Helm may have added the coordinators just before this run.
+    if (growth.joining or growth.proposal.begun or made) and (left_s := known_at_s - clock.monotonic()) > 0:
+        note(f"Waiting {left_s:.0f} s, until running clients have learned of the new coordinators.")
+        await clock.sleep(left_s)
     return made
 
 

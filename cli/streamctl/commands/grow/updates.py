@@ -89,7 +89,8 @@ def of_clients(servers: Servers) -> Iterator[Remark]:
     yield Remark(
         "client-bootstrap",
         f"Before they next start, give {bootstrap_of(servers)} to programs that use the SDK, and to the "
-        f"console, registry, gateway, Connect workers, mirror links and backups, {_UNLESS}.",
+        f"console, registry, gateway, Connect workers, mirror links and backups, {_UNLESS}. Running ones "
+        "learn of a new coordinator within a minute.",
     )
     listeners = defaultdict[str, list[str]](list)
     for settings in servers.broker_settings.values():
@@ -97,8 +98,11 @@ def of_clients(servers: Servers) -> Iterator[Remark]:
             if address := advertised(settings, name.removesuffix("protocol")):
                 listeners[name.split(".")[1]].append(address)
     for name, addresses in listeners.items():
-        text = f"Give Kafka's clients of the listener '{name}' bootstrap.servers={','.join(addresses)}."
-        yield Remark("kafka-bootstrap", text)
+        yield Remark(
+            "kafka-bootstrap",
+            f"Give Kafka's clients of the listener '{name}' bootstrap.servers={','.join(addresses)}. Running "
+            "ones learn of a new broker at their next metadata refresh, by default within five minutes.",
+        )
 
 
 def of_contexts(
