@@ -5,6 +5,7 @@ The section begins with the recipe in docs/guides/connect-mysql.md. `SOURCE=mysq
 
 import os
 import random
+import signal
 
 from tests.connectors.mysql_server import Database, MysqlServer
 from tests.connectors.postgres_server import PostgresServer
@@ -87,9 +88,13 @@ def run(reader):
         change(source, rng)
         reader.kill_leader("flights")
         change(source, rng)
+        compare(reader, source, target, "after the broker was killed")
+        debezium = reader.program("ConnectStandalone")
+        debezium.stop(signal.SIGKILL)
         source.sql("alter table flights add gate text", "update flights set gate = 'B7'")
         source.sql("delete from flights where carrier = 'DL'")
-        compare(reader, source, target, "after the changes")
+        debezium.start()
+        compare(reader, source, target, "after Debezium was killed")
         reader.expect(
             "it has the new column", lambda: target.sql("select distinct gate from flights"), [("B7",)]
         )
