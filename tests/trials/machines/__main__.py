@@ -60,9 +60,16 @@ async def grow(site, admin):
     await follow(site, [growing], updating)
 
 
-async def restart(site, number):
-    stops = [f"systemctl stop {unit}" for unit in reversed(UNITS)]
-    await site.ssh(number, " && ".join([*stops, *(f"systemctl start {unit}" for unit in UNITS)]))
+async def systemctl(site, number, verb, units):
+    await site.ssh(number, " && ".join(f"systemctl {verb} {unit}" for unit in units))
+
+
+async def reboot(site, number, *, is_orderly):
+    if is_orderly:
+        await systemctl(site, number, "stop", reversed(UNITS))
+    await asyncio.to_thread(site.crash, number)
+    await asyncio.to_thread(site.boot, number)
+    await systemctl(site, number, "start", UNITS)
 
 
 async def replace_first_machine(site, cluster_id):
@@ -95,8 +102,8 @@ async def run(site):
     await measure("destroying machine 1", asyncio.to_thread(site.destroy, 1))
     await checks.check_services(site, 2)
     await checks.check_backup(site, 3)
-    for number in NUMBERS[1:]:
-        await measure(f"restarting machine {number}, which leaves no majority", restart(site, number))
+    await measure("rebooting machine 2, which leaves no majority", reboot(site, 2, is_orderly=True))
+    await measure("crashing machine 3, which leaves no majority", reboot(site, 3, is_orderly=False))
     await measure("replacing machine 1", replace_first_machine(site, cluster_id))
     await measure("restarting a broker", follow(site, *steps("Maintenance")))
     records, losses = await traffic.verify()

@@ -30,8 +30,10 @@ mount -t overlay -o lowerdir=/opt,upperdir=disk/opt,workdir=disk/work-opt none /
 mount --bind disk/lib /var/lib
 mount --bind log /var/log
 mount --bind ../shared /mnt
-rm -rf /etc/streamkeep /etc/systemd/system/streamkeep-* /opt/streamkeep
-ln -s {venv} /opt/streamkeep
+if [ ! -L disk/opt/streamkeep ]; then  # A new disk hides whatever the real machine has installed.
+    rm -rf /etc/streamkeep /etc/systemd/system/streamkeep-* /opt/streamkeep
+    ln -s {venv} /opt/streamkeep
+fi
 install -D ../systemctl /run/bin/systemctl
 {expose}
 echo up
@@ -94,12 +96,15 @@ class Site(Network):
         self._running[number] = process, init
         (self.folder / f"{ips(number)[0]}.pid").write_text(str(init.pid))
 
-    def destroy(self, number):
-        """Kill all of a machine's processes, and erase its disk."""
+    def crash(self, number):
+        """Kill all of a machine's processes."""
         process, init = self._running.pop(number)
         (self.folder / f"{ips(number)[0]}.pid").unlink()
         init.kill()
         process.wait()
+
+    def destroy(self, number):
+        self.crash(number)
         shutil.rmtree(self.folder / f"machine-{number}/disk")
 
     async def begin(self, line):
