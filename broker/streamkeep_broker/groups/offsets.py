@@ -159,7 +159,7 @@ def check_committer(group: Group, member_id: str) -> Member | None:
         return member
     if _is_in_use(group):
         raise GroupNotEmptyError(
-            f"group {group.name} has {group.member_count} members, so only they can commit offsets"
+            f"group {group.name} has {members_text(group.member_count)}, so only members can commit offsets"
         )
     return None
 
@@ -199,7 +199,7 @@ def delete_group(group: Group) -> list[Change]:
     transaction.
     """
     if _is_in_use(group):
-        raise GroupNotEmptyError(f"group {group.name} still has {group.member_count} members")
+        raise GroupNotEmptyError(f"group {group.name} still has {members_text(group.member_count)}")
     check_stable(group.unstable)
     changes = [] if group.queue is None else [queue_change(group.name, None)]
     changes += [queue_slot_change(group.name, slot, None) for slot in group.queue_slots]
@@ -286,3 +286,7 @@ def _check_holds(group: Group, member: Member, partition: Partition, member_epoc
             f"member {member.member_id} of {group.name} has owned the partition since epoch {since}, "
             f"but the commit has epoch {member_epoch}"
         )
+
+
+def members_text(count: int) -> str:
+    return "1 member" if count == 1 else f"{count} members"

@@ -25,7 +25,7 @@ from streamkeep_broker.groups.heartbeats.members import (
     check_sender,
 )
 from streamkeep_broker.groups.membership import check_join
-from streamkeep_broker.groups.offsets import delete_group
+from streamkeep_broker.groups.offsets import delete_group, members_text
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import configs_change
 from streamkeep_broker.groups.shares import calls, membership
@@ -271,7 +271,7 @@ class ShareGroups:
         group = self._store.existing(name)
         membership.check_shared(group)
         if group.members:
-            raise GroupNotEmptyError(f"share group {name} still has {len(group.members)} members")
+            raise GroupNotEmptyError(f"share group {name} still has {members_text(len(group.members))}")
 
     async def delete(self, name: str) -> None:
         """Delete the group after its queues, so that a deletion that fails can be repeated."""
@@ -312,7 +312,7 @@ class ShareGroups:
         if not queue.share_group:
             return
         if count := await calls.count_members(self._environment.peers, queue.share_group):
-            raise GroupNotEmptyError(f"share group {queue.share_group} still has {count} members")
+            raise GroupNotEmptyError(f"share group {queue.share_group} still has {members_text(count)}")
         for member in () if validate_only else list(queue.members.values()):
             self._consumers.remove(queue, member, CLOSED_BY_PROGRAM)
 
