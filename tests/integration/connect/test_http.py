@@ -1,6 +1,7 @@
 """The `http` sink against servers that misbehave. tests/connectors/http runs it against ClickHouse."""
 
 import asyncio
+import gc
 import itertools
 import json
 import logging
@@ -15,7 +16,8 @@ from cryptography import x509
 from streamkeep import Producer
 from streamkeep.connect import Refused, Unavailable
 from streamkeep.connect.connectors.http import endpoint, sink
-from streamkeep.connect.tasks import progress
+from streamkeep.connect.tasks import garbage, progress
+from streamkeep.connect.tasks.sink_consumer import PartitionBuffer
 from streamkeep.connect.testing import check, kill_at_every_await, run_once, running
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_local.certificates import Authority
@@ -144,6 +146,18 @@ async def test_a_failing_server_costs_no_record(cluster, fill, server, http, *, 
     async with running(cluster.bootstrap, http(topic, form, timeout_s=0.3, batch_records=5)):
         await until(lambda: NUMBERS[-1] in server.lines)
     assert (list(dict.fromkeys(server.lines)), await dead(topic)) == (NUMBERS, [])
+
+
+async def test_retries_do_not_keep_the_buffers_of_earlier_attempts(
+    cluster, fill, server, http, *, monkeypatch, request
+):
+    monkeypatch.setattr(garbage, "LIMIT_BYTES", 3_000)
+    request.addfinalizer(gc.enable)
+    gc.disable()
+    topic, server.fault = await fill([10**1_000]), lambda _: response(503)
+    async with running(cluster.bootstrap, http(topic, "jsonl")):
+        await until(lambda: len(server.requests) >= 10)
+    assert sum(type(each) is PartitionBuffer and each.key.topic == topic for each in gc.get_objects()) < 7
 
 
 async def test_an_endless_response_is_cut_off_by_its_size(cluster, fill, server, http, monkeypatch):

@@ -9,6 +9,7 @@ from typing import Any
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.state import Status
 from streamkeep.connect.errors import Refused, Rejected, Unavailable
+from streamkeep.connect.tasks.garbage import Garbage
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.retry import Backoff, RetryPolicy
 
@@ -40,6 +41,7 @@ class Progress:
         """Whether the task is starting or has something to write."""
         self.failed_partition: object = None
         """The partition that a sink was writing when it last failed."""
+        self.garbage = Garbage()
         self._part = part
         self._label = f"{context.name} {part!r}" if part else context.name
         self._clock = context.client.clock

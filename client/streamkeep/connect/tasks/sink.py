@@ -79,6 +79,7 @@ class SinkRun:
             stack.push_async_callback(self._consumer.close)
             stack.push_async_callback(self._producer.close, timeout_ms=CLOSE_TIMEOUT_MS)
             stack.push_async_callback(self._writer.aclose)
+            stack.callback(self._count_garbage)
             await self._open()
             limits = self._writer.sink.batching()
             while self._ends or not self._runtime.job.once:
@@ -86,6 +87,9 @@ class SinkRun:
                 await self._start_newly_assigned()
                 await self._write_due(limits)
                 self._update_status()
+
+    def _count_garbage(self) -> None:
+        self._progress.garbage.add(sum(each.memory_bytes for each in self._input.buffers.values()))
 
     async def _open(self) -> None:
         client = self._runtime.client

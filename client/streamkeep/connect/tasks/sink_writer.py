@@ -110,6 +110,13 @@ class SinkWriter:
         return (topic and topic.branch_offset(partition.number)) or 0
 
     async def _call(self, span: Range, records: Sequence[Record]) -> None:
+        try:
+            await self._call_sink(span, records)
+        except Exception:
+            self._progress.garbage.add(size_of(records))
+            raise
+
+    async def _call_sink(self, span: Range, records: Sequence[Record]) -> None:
         if isinstance(self.sink, TransactionalSink):
             await self._write_range(span, records)
         elif isinstance(self.sink, PlannedSink):
