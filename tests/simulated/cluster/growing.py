@@ -1,8 +1,10 @@
 """A simulated cluster that starts on one machine, beside two more that have not joined its quorum."""
 
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 from streamctl.cluster import Cluster
+from streamctl.commands.grow import running
 from streamctl.commands.grow.running import grow_cluster, judge, propose_growth
 from streamctl.commands.partition.pace import Pace
 from streamkeep import Admin
@@ -38,7 +40,8 @@ class Growing(WholeCluster):
         self.brokers[number].cut_power()
 
 
-async def grow(cluster, *, left_out=(), rate_bytes=0):
+async def grow(cluster, *, left_out=(), rate_bytes=0, waits_for_clients=False):
     growth = await propose_growth(cluster, NEW, left_out)
-    await grow_cluster(cluster, growth, Pace(4, rate_bytes), stall_timeout_s=30)
+    with patch.object(running, "CLIENTS_LEARN_S", running.CLIENTS_LEARN_S if waits_for_clients else 0):
+        await grow_cluster(cluster, growth, Pace(4, rate_bytes), stall_timeout_s=30)
     return await judge(cluster, left_out, timeout_s=10)

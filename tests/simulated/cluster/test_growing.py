@@ -95,7 +95,7 @@ def test_a_running_client_that_was_given_only_the_first_machine_outlives_it_as_s
         async with client, Producer(client) as producer:
             await (await producer.send("t", b"before", partition=0))
             await world.start_machines()
-            await grow(cluster)
+            await grow(cluster, waits_for_clients=True)
             world.lose_machine(1)
             assert (await asyncio.wait_for(await producer.send("t", b"after", partition=0), 20)).offset == 1
 
