@@ -41,9 +41,10 @@ def first_before(bound_ms: int, offsets: Sequence[int], timestamps_ms: Sequence[
 class LateSearch:
     """Samples `rest`, the offsets that a bound cuts off a partition, for a record from before `until_ms`.
 
-    Read the offsets that `next_window` returns and `add` their records, until it returns none. The work is
-    bounded, so a few late records among many can be missed. Where time goes back between two places, the
-    search bisects towards the step, because a backfill starts there with its earliest records.
+    Read the offsets that `next_window` returns, or only the first if records are large, and `add` their
+    records, until it returns none. The work is bounded, so late records among many others can be missed.
+    Where time goes back between two places, the search bisects towards the step, because a backfill starts
+    there with its earliest records.
     """
 
     def __init__(self, rest: range, until_ms: int) -> None:
@@ -51,38 +52,42 @@ class LateSearch:
         self._until_ms = until_ms
         self._seen: list[tuple[int, int]] = []
         """The offset and the time of the first and the last record of each batch, in offset order."""
+        self._examined: list[range] = []
         self._windows = self._plan(rest)
 
     def next_window(self) -> range:
-        return range(0) if self.found else next(self._windows, range(0))
+        self._examined.append(range(0) if self.found else next(self._windows, range(0)))
+        return self._examined[-1]
 
     def add(self, offsets: Sequence[int], timestamps_ms: Sequence[int]) -> None:
         self.found = self.found or first_before(self._until_ms, offsets, timestamps_ms)
-        for index in (0, -1) if offsets else ():
-            insort(self._seen, (offsets[index], timestamps_ms[index]))
+        if offsets:
+            self._examined[-1] = range(self._examined[-1].start, offsets[-1] + 1)
+            insort(self._seen, (offsets[0], timestamps_ms[0]))
+            insort(self._seen, (offsets[-1], timestamps_ms[-1]))
 
     def _plan(self, rest: range) -> Iterator[range]:
-        middle = rest[END_OFFSETS:-END_OFFSETS]
-        if len(middle) <= SPREAD_PROBES * PROBE_OFFSETS:
-            windows = [rest]
-        else:
-            starts = (int(len(middle) * ((0.5 + each * _GOLDEN_RATIO) % 1)) for each in range(SPREAD_PROBES))
-            spread = (middle[each : each + PROBE_OFFSETS] for each in starts)
-            windows = [rest[:END_OFFSETS], rest[-END_OFFSETS:], *spread]
-        yield from windows
+        is_short = len(rest) <= 2 * END_OFFSETS + SPREAD_PROBES * PROBE_OFFSETS
+        yield from [rest] if is_short else [rest[:END_OFFSETS], rest[-END_OFFSETS:]]
+        starts = [int(len(rest) * ((0.5 + each * _GOLDEN_RATIO) % 1)) for each in range(SPREAD_PROBES)]
+        for start in (-2, *starts):  # The very last offset may be a transaction's marker.
+            if not all(map(self._is_examined, window := rest[start:][:PROBE_OFFSETS])):
+                yield window
         for _ in range(MAX_BISECTIONS):
-            gap = self._largest_step_back(windows)
-            windows.append(gap[max(0, len(gap) - PROBE_OFFSETS) // 2 :][:PROBE_OFFSETS])
-            yield windows[-1]
+            gap = self._largest_step_back()
+            yield gap[max(0, len(gap) - PROBE_OFFSETS) // 2 :][:PROBE_OFFSETS]
 
-    def _largest_step_back(self, windows: list[range]) -> range:
+    def _is_examined(self, offset: int) -> bool:
+        return any(offset in each for each in self._examined)
+
+    def _largest_step_back(self) -> range:
         """Return the unexamined offsets across which time goes back the most, or none if it never does."""
         steps = {
             gap: before_ms - after_ms
             for (before, before_ms), (after, after_ms) in pairwise(self._seen)
             if after_ms < before_ms
             and (gap := range(before + 1, after))
-            and not any(gap[len(gap) // 2] in each for each in windows)
+            and not self._is_examined(gap[len(gap) // 2])
         }
         return max(steps, key=steps.__getitem__, default=range(0))
 

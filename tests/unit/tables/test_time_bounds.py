@@ -8,13 +8,13 @@ import pytest
 from streamkeep.datatypes.time_bounds import LateSearch, exact_condition
 
 
-def searched(rest, until_ms, time_of):
+def searched(rest, until_ms, time_of, most=None):
     search, read = LateSearch(rest, until_ms), 0
-    while window := search.next_window():
+    while window := search.next_window()[:most]:
         assert window[0] in rest and window[-1] in rest
         search.add(window, list(map(time_of, window)))
         read += len(window)
-    assert read < 2_700
+    assert read < 3_000
     return search.found
 
 
@@ -26,6 +26,12 @@ def test_ordered_timestamps_have_no_late_record(count):
 def test_one_late_record_is_found_anywhere_in_a_short_partition():
     for late in range(1, 1_300, 13):
         assert searched(range(1_300), 5, lambda offset, late=late: 4 if offset == late else 5) == (late, 4)
+
+
+@pytest.mark.parametrize("count", [240, 10**6])
+def test_late_records_are_found_if_they_are_so_large_that_windows_are_cut_short(count):
+    assert searched(range(1, count), 1, lambda offset: offset % (count // 2), most=2) == (count // 2, 0)
+    assert searched(range(1, count), 1, lambda offset: offset % (count - 1), most=2) == (count - 1, 0)
 
 
 def test_the_start_of_a_repeated_period_is_found_in_a_long_partition():
