@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any
 
 from streamctl.console.records.fields import NOT_JSON, FieldNames, document_of, values_at
-from streamctl.console.records.filter_grammar import Comparison, Junction, parse_filter, single_equality
+from streamctl.console.records.filter_grammar import Comparison, Junction, parse_filter, single_comparison
 from streamkeep.datatypes.ticks import Ticks, moment_of
 
 TIMESTAMP = "_timestamp"
@@ -31,8 +31,8 @@ class FieldCondition:
     Numbers are compared as numbers, even in quotes, and ISO 8601 times as times, unless the condition's value
     has quotes. Any item of a list may match. `unreadable` counts the values that were not JSON.
 
-    Raises ValueError for a text outside the grammar, unless it could be one equality whose value lacks its
-    quotes. In that case `error` has the message, until a record has exactly that value.
+    Raises ValueError for a text outside the grammar, unless it could be one comparison that lacks its
+    quotes. In that case `error` has the message, until a record matches it.
     """
 
     def __init__(self, text: str) -> None:
@@ -41,9 +41,9 @@ class FieldCondition:
         try:
             condition = parse_filter(text)
         except ValueError as error:
-            if (equality := single_equality(text)) is None:
+            if (comparison := single_comparison(text)) is None:
                 raise
-            condition, self.error = equality, str(error)
+            condition, self.error = comparison, str(error)
         self._unproven: list[_Test] = []
         self._holds = self._compile(condition)
         self._needs_json = any(each.path != TIMESTAMP for each in self._unproven)

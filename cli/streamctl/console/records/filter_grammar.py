@@ -21,7 +21,7 @@ _TOKEN = re.compile(
     |(?P<stray>["'`~\u2018\u201c])|(?P<word>(?:(?!!=|&&|\|\|)[^\s()<>=])+)""",
     re.VERBOSE | re.IGNORECASE,
 )
-_EQUALITY = re.compile(r"([^<>=]*[^<>=!])==?(.*)", re.DOTALL)
+_SIGN = re.compile(r"(!=|<>|<=|>=|==?|<|>)")
 
 
 class Comparison(NamedTuple):
@@ -47,13 +47,19 @@ def parse_filter(text: str) -> Comparison | Junction:
     return condition
 
 
-def single_equality(text: str) -> Comparison | None:
-    """Take all that follows the first sign for one value, as in `title=War and Peace`, if the sign is `=`."""
-    if (found := _EQUALITY.fullmatch(text)) is None:
+def single_comparison(text: str) -> Comparison | None:
+    """Split a text at its first sign, as in `title=War and Peace` or `price (EUR)>5`.
+
+    Return None if a mistyped filter could then match, as `status!=paid total>5` would.
+    """
+    if len(parts := _SIGN.split(text, maxsplit=1)) == 1:
         return None
-    value = found[2].strip()
+    path, sign, value = map(str.strip, parts)
+    kinds = [each.lastgroup for each in _TOKEN.finditer(value)]
+    if not path or not (sign.startswith("=") or kinds == ["quoted"] or set(kinds) == {"word"}):
+        return None
     is_quoted = len(value) > 1 and value[0] == value[-1] in "\"'"
-    return Comparison(found[1].strip(), "=", value[1:-1] if is_quoted else value, is_quoted)
+    return Comparison(path, sign, value[1:-1] if is_quoted else value, is_quoted)
 
 
 class _Parser:

@@ -114,6 +114,10 @@ def test_the_condition_that_sql_names_is_a_filter_for_any_value(value):
     assert not condition.unreadable
 
 
+def test_one_comparison_needs_no_quotes_around_its_field():
+    assert FieldCondition("price (EUR)>5").search(b'{"price (EUR)": 6}')
+
+
 def test_columns_keep_digits_and_any_name():
     paths = ("total", "items.sku", "items[0]", 'a,"b"')
     assert cells(ORDER, parse_columns(columns_text(paths))) == ["150.10", "tea, cup", '{"sku":"tea"}', None]
