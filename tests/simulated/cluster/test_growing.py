@@ -88,13 +88,16 @@ def test_no_write_fails_while_growing_is_killed_and_repeated_and_then_any_machin
     on_one_machine(story, seed=lost)
 
 
-def test_a_running_client_that_was_given_only_the_first_machine_outlives_it_as_soon_as_growing_ends():
+@pytest.mark.parametrize("repeats", [False, True])
+def test_a_running_client_that_was_given_only_the_first_machine_outlives_it_as_soon_as_growing_ends(repeats):
     async def story(world, cluster):
         machine = world.simulation.machine("application")
         client = Client(FIRST, network=machine.network, clock=machine.clock, rng=machine.rng)
         async with client, Producer(client) as producer:
             await (await producer.send("t", b"before", partition=0))
             await world.start_machines()
+            if repeats:  # The first run is interrupted when only the wait is left.
+                await grow(cluster)
             await grow(cluster, waits_for_clients=True)
             world.lose_machine(1)
             assert (await asyncio.wait_for(await producer.send("t", b"after", partition=0), 20)).offset == 1

@@ -1,4 +1,8 @@
-"""The clients that run throughout the trial. They are only ever given the first machine's address."""
+"""The clients that run throughout the trial.
+
+The SDK's are only ever given the first machine's address. librdkafka has all three from the start, because it
+can take five minutes to learn of new brokers.
+"""
 
 import sys
 import time
@@ -8,17 +12,18 @@ from tests.trials.machines.applications import COUNTS, JOBS
 from tests.trials.network.clients.librdkafka import admin_settings
 from tests.trials.network.history import PARTITIONS, topics_of
 from tests.trials.network.load import Load
-from tests.trials.network.machines import CLIENTS, COORDINATOR_PORT, KAFKA_PORT, ips
+from tests.trials.network.machines import CLIENTS, COORDINATOR_PORT, KAFKA_PORT, NUMBERS, ips
 
 _APPLICATIONS = "tests.trials.machines.applications"
-_FIRST = ips(1)[0]
+_COORDINATOR = f"{ips(1)[0]}:{COORDINATOR_PORT}"
+_KAFKA = ",".join(f"{ips(number)[0]}:{KAFKA_PORT}" for number in NUMBERS)
 
 
 class Traffic(Load):
     def __init__(self, site):
         super().__init__(site, ["sdk", "librdkafka", JOBS, "streams"])
         self.topics = [*topics_of("sdk"), *topics_of("librdkafka")]
-        self._settings = admin_settings(f"{_FIRST}:{KAFKA_PORT}", site.cluster_folder)
+        self._settings = admin_settings(_KAFKA, site.cluster_folder)
 
     async def start(self):
         site = self._machines
@@ -63,8 +68,7 @@ class Traffic(Load):
         return [*super()._places(), (JOBS, 0)]
 
     async def _command(self, client):
-        port = KAFKA_PORT if client == "librdkafka" else COORDINATOR_PORT
-        cluster = [f"{_FIRST}:{port}", str(self._machines.cluster_folder)]
+        cluster = [_KAFKA if client == "librdkafka" else _COORDINATOR, str(self._machines.cluster_folder)]
         if client in (JOBS, "streams"):
             return [sys.executable, "-m", _APPLICATIONS, client, *cluster]
         names = [f"{client}-group", f"{client}-id", *(["queue"] if client == "sdk" else [])]

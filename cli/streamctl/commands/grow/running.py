@@ -123,8 +123,8 @@ async def grow_cluster(cluster: Cluster, growth: Growth, pace: Pace, *, stall_ti
         proposal.check(pace.at_once)
         await _move(cluster, proposal, pace, stall_timeout_s)
         made += proposal.moves
-    # An interrupted run or Helm may have added the coordinators just before this run.
-    if (growth.joining or growth.proposal.begun or made) and (left_s := known_at_s - clock.monotonic()) > 0:
+    # Even if nothing was left to do: an interrupted run or Helm may just have added the coordinators.
+    if (left_s := known_at_s - clock.monotonic()) > 0:
         note(f"Waiting {left_s:.0f} s, until running clients have learned of the new coordinators.")
         await clock.sleep(left_s)
     return made
