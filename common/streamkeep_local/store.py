@@ -17,7 +17,7 @@ from pathlib import Path
 
 from streamkeep_local.cluster_file import CLUSTER_FILE, ClusterFileError, ProcessRecord, decode, encode
 from streamkeep_local.failures import ClusterBusyError, LocalClusterError
-from streamkeep_local.plan import COORDINATOR
+from streamkeep_local.plan import COORDINATOR, ROLES
 from streamkeep_local.processes import is_alive
 from streamkeep_local.system import lock
 from streamkeep_local.xdg import base_directory
@@ -145,6 +145,11 @@ class ClusterStore:
         """Return the ids of the coordinators that have data in this directory."""
         names = (path.name.partition("-")[2] for path in self.data_dir.glob(f"{COORDINATOR}-*"))
         return sorted(int(name) for name in names if name.isdecimal())
+
+    def server_directories(self) -> list[Path]:
+        """Return the directories in which the coordinators and brokers keep their data."""
+        paths = (path for role in ROLES for path in self.data_dir.glob(f"{role}-*"))
+        return sorted(path for path in paths if path.name.partition("-")[2].isdecimal() and path.is_dir())
 
     def forget(self) -> None:
         """Remove the process records after the processes have exited."""

@@ -49,6 +49,29 @@ def test_a_detached_cluster_is_found_again_and_ended(bare: Streamctl) -> None:
     assert "No cluster" in bare("dev", "stop").err
 
 
+def test_fresh_replaces_a_running_cluster_and_deletes_only_its_data(bare: Streamctl) -> None:
+    old = bare.process(*START, "--fresh", "--detach").json
+    bare("topic", "create", "orders")
+    (notes := Path(old[0]["data_dir"]).with_name("broker-notes")).mkdir()
+    (topics := bare.home / "topics.toml").write_text("[topics.orders]\n")
+    assert "--fresh" in bare(*START, "--fresh", "--topics", str(topics), "--dry-run", expect=2).err
+    bare(*START, "--fresh", "--advertise", "0.0.0.0", expect=2)
+    assert bare("topic", "list", "-o", "name").out == b"orders\n"
+
+    new = bare.process(*START, "--fresh", "--detach").json
+
+    assert not any(is_running(process["pid"]) for process in old)
+    assert [each["address"] for each in new] == [each["address"] for each in old]
+    assert bare("topic", "list", "-o", "json").json == [] and notes.exists()
+    bare("dev", "stop")
+
+
+def test_fresh_deletes_no_data_that_dev_did_not_write(bare: Streamctl) -> None:
+    (data := bare.home / "servers" / "broker-1").mkdir(parents=True)
+    refused = bare(*START, "--fresh", "--detach", "--data-dir", str(data.parent), expect=1)
+    assert "nothing was deleted" in refused.err and data.exists()
+
+
 def test_a_half_dead_cluster_says_what_to_do(bare: Streamctl) -> None:
     processes = bare.process(*START, "--detach").json
     kill(processes[1]["pid"])

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from streamctl.invocation import Folder, Invocation, local_options, pass_invocation
+from streamctl.invocation import Folder, Invocation, local_options, pass_invocation, yes_option
 from streamctl.ui.command_groups import NounGroup
 from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, ROLES, SERVICES, ClusterPlan
 
@@ -120,6 +120,13 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         " directory stays secured.",
     ),
     click.option(
+        "--fresh",
+        is_flag=True,
+        help="Stop the cluster if it is running, delete its data, and start an empty one. Ports, "
+        "certificates, log files and the folder `bucket` are kept.",
+    ),
+    yes_option,
+    click.option(
         "--detach", is_flag=True, help="Run in the background once the cluster is ready; `dev stop` stops it."
     ),
 )
@@ -153,7 +160,8 @@ def dev(context: click.Context, /, **options: Any) -> None:
     without progress.
 
     The servers inherit settings from the environment, such as STREAMKEEP_BROKER_*; a warning names those that
-    `dev` overrides. Every option but --secure and --detach has a variable, such as STREAMKEEP_DEV_BROKERS.
+    `dev` overrides. Every option but --secure, --fresh, --yes and --detach has a variable, such as
+    STREAMKEEP_DEV_BROKERS.
     """
     if context.invoked_subcommand is None:
         context.invoke(start, **options)
@@ -200,9 +208,11 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
     registry = RegistryChoice(
         options["registry_port"], options["no_registry"], has_port_base=options["port_base"] is not None
     )
+    if fresh := options["fresh"]:
+        shell.confirm_fresh(store, dry_run=options["dry_run"], yes=options["yes"])
     hosts = plan.brokers[0].hosts
     extras = shell.Extras(
-        hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway
+        hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway, fresh
     )
     running = shell.run_detached if detach else shell.run_attached
     supervisor = Supervisor(plan, store, random.SystemRandom())
@@ -215,7 +225,11 @@ def _plan(store: ClusterStore, options: Mapping[str, Any]) -> ClusterPlan:
 
     port_base, kafka_port = options["port_base"], options["kafka_port"]
     plan = shell.planned(
-        store, coordinators=options["coordinators"], brokers=options["brokers"], port_base=port_base
+        store,
+        coordinators=options["coordinators"],
+        brokers=options["brokers"],
+        port_base=port_base,
+        fresh=options["fresh"],
     )
     if kafka_port is not None or port_base is None:
         plan = shell.with_kafka(plan, store, kafka_port)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -32,7 +33,7 @@ from streamctl.contexts.dev_cluster import is_running, known_bootstrap, registry
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8, usage_errors
 from streamctl.reports.table import Table
-from streamctl.ui.output import emit, note
+from streamctl.ui.output import confirm, emit, note
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LocalClusterError
@@ -64,16 +65,19 @@ AUTO_CREATE_VARIABLE = "STREAMKEEP_BROKER_KAFKA_AUTO_CREATE_TOPICS"
 
 
 def planned(
-    store: ClusterStore, *, coordinators: int | None, brokers: int, port_base: int | None
+    store: ClusterStore, *, coordinators: int | None, brokers: int, port_base: int | None, fresh: bool = False
 ) -> ClusterPlan:
     """Plan the development cluster's processes. An argument of None keeps the previous value or the default.
+
+    With `fresh`, the existing data is about to be deleted, and does not restrict the plan.
 
     Raises UsageError if the options would leave out existing coordinators or change their ports, or if the
     data directory's path is not UTF-8.
     """
     if problem := not_utf8(str(store.data_dir)):
         raise click.UsageError(f"the data directory {problem}: use another --data-dir")
-    present, known_ports = store.coordinators(), store.read_ports()
+    present = [] if fresh else store.coordinators()
+    known_ports = store.read_ports()
     try:
         count = coordinator_count(coordinators, present)
     except ValueError as error:
@@ -143,6 +147,30 @@ class Extras:
     only_shows_topic_changes: bool = False
     tier: bool = False
     gateway: GatewayChoice | None = None
+    fresh: bool = False
+
+
+def confirm_fresh(store: ClusterStore, *, dry_run: bool, yes: bool) -> None:
+    """Raise an error unless --fresh may delete the servers' data in this directory. A terminal is asked."""
+    if dry_run:
+        raise click.UsageError("--fresh deletes the cluster's data, so it cannot be used with --dry-run")
+    if not store.server_directories():
+        return
+    if not store.read_ports():
+        raise CommandError(
+            f"{store.data_dir} has servers' data, but no sign that `streamctl dev` wrote it, so nothing was "
+            "deleted: remove the data yourself, or use another --data-dir"
+        )
+    confirm(f"Delete all topics, groups and schemas of the cluster in {store.data_dir}?", yes=yes)
+
+
+async def _delete_cluster(store: ClusterStore) -> None:
+    report_killed(await stop_processes(store.read(), store.announce_stop))
+    store.forget()
+    if directories := store.server_directories():
+        for directory in directories:
+            shutil.rmtree(directory)
+        note(f"Deleted the data of the cluster in {store.data_dir}.")
 
 
 async def run_detached(
@@ -217,8 +245,10 @@ async def _start(
     invocation: Invocation, supervisor: Supervisor, store: ClusterStore, extras: Extras
 ) -> Callable[[], None]:
     """Start the cluster with its extras, or leave nothing running. Return a function that announces it."""
-    is_new = not store.coordinators()
     with store.locked():
+        if extras.fresh:
+            await _delete_cluster(store)
+        is_new = not store.coordinators()
         records = store.read()
         alive = [record for record in records if state_of(record) not in EXITED_STATES]
         if all(record.role in SERVICES for record in alive):  # They have outlived their cluster.
