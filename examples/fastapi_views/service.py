@@ -23,7 +23,7 @@ BOOTSTRAP = os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101")
 # A server's workers share its port, so each needs another one, at which the others can reach it.
 own_port = socket.create_server((os.environ.get("PRIVATE_HOST", "127.0.0.1"), 0))
 app = App("page-views", address="http://{}:{}".format(*own_port.getsockname()))
-views = app.stream("clicks", key=str).count()
+views = app.stream("views", key=str).count()
 producer = Producer(BOOTSTRAP, delivery_timeout_ms=10_000)
 serving = Event()
 
@@ -63,7 +63,7 @@ def ask(address: str, path: str, **query: object) -> Any:
 
 @api.post("/views", status_code=202)
 def add_view(page: str) -> None:
-    producer.send_and_wait("clicks", b"", key=page.encode())
+    producer.send_and_wait("views", b"", key=page.encode())
 
 
 @api.get("/views")

@@ -44,7 +44,7 @@ atexit.register(producer.close)
 def place_order(cents: int) -> tuple[dict[str, int], int]:
     db.session.add(order := Order(cents=cents))
     db.session.commit()
-    producer.send_and_wait("orders", b"%d" % order.id)
+    producer.send_and_wait("shop-orders", b"%d" % order.id)
     return {"order": order.id}, 202
 
 
@@ -71,7 +71,7 @@ def create_tables() -> None:
 @click.option("--until-empty", is_flag=True)
 def run_worker(*, until_empty: bool) -> None:
     """Write an invoice for each order."""
-    with QueueConsumer(BOOTSTRAP, "orders", queue="billing") as queue:
+    with QueueConsumer(BOOTSTRAP, "shop-orders", queue="shop-billing") as queue:
         queue.run(
             bill,
             concurrency=4,

@@ -29,8 +29,7 @@ def typist(tmp_path: Path) -> Iterator[Typist]:
 def test_the_tutorial_does_what_it_says(typist: Typist, tmp_path: Path) -> None:
     for name in SEEN_FROM_THE_CHECKOUT:  # Its reader may have only the installed package.
         (tmp_path / name).unlink()
-    said = typist.follow(TUTORIAL)
-    assert any("record_count" in output for line, output in said.items() if "protoc" in line)
+    assert "flights" in typist.follow(TUTORIAL)[".venv/bin/streamctl partition verify flights"]
 
 
 @pytest.mark.process
@@ -40,7 +39,7 @@ def test_the_guide_to_streams_does_what_it_says(typist: Typist) -> None:
 
 @pytest.mark.process
 def test_the_guide_to_connect_does_what_it_says(typist: Typist) -> None:
-    assert "****" in typist.follow("docs/guides/connect.md")["cat out/orders/*.jsonl"]
+    assert "****" in typist.follow("docs/guides/connect.md")["cat out/charges/*.jsonl"]
 
 
 @pytest.mark.process

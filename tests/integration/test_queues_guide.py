@@ -86,17 +86,17 @@ def test_the_sender_and_its_workers_do_what_the_guide_says(typist):
         terminate(worker)
         terminate(notifier)
     assert typist.shell(DEAD.text) == DEAD_OUTPUT.text
-    assert queue_command(typist, "dead billing")[0]["cause"] == "rejected"
-    assert queue_command(typist, "redrive billing")["dead_letters"] == 1
-    assert queue_command(typist, "describe billing")["findings"] == ["the queue has no workers"]
+    assert queue_command(typist, "dead cashier")[0]["cause"] == "rejected"
+    assert queue_command(typist, "redrive cashier")["dead_letters"] == 1
+    assert queue_command(typist, "describe cashier")["findings"] == ["the queue has no workers"]
 
 
 def test_the_transactional_worker_does_what_the_guide_says(typist):
-    new_topic(typist, "words", "hello")
-    typist.shell(".venv/bin/streamctl topic create shouts --partitions 1")
+    new_topic(typist, "whispers", "hello")
+    typist.shell(".venv/bin/streamctl topic create echoes --partitions 1")
     (typist.home / "shout.py").write_text((typist.home / "shout.py").read_text().replace("3_000", "600_000"))
     with running(typist, ".venv/bin/python shout.py"):
-        assert typist.shell(".venv/bin/streamctl consume shouts -c 1") == "HELLO\n"
+        assert typist.shell(".venv/bin/streamctl consume echoes -c 1") == "HELLO\n"
 
 
 def test_the_worker_with_processes_does_what_the_guide_says(typist):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,11 +30,11 @@ def test_every_block_does_what_it_says(typist: Typist) -> None:
         (output,) = (output for line, output in said.items() if part in line)
         return output
 
-    assert len(output_of("consume").splitlines()) == 3
-    assert "b'UA' b'EWR-IAH'" in output_of("first.py")
+    assert len(output_of("follow.py").splitlines()) == 3
+    assert sorted(re.findall("receipt for (ann|bob)", output_of("receipts.py"))) == ["ann", "ann", "bob"]
+    assert sum(json.loads(hour)["value"]["km"] for hour in output_of("consume").splitlines()) == 20
     assert output_of("with_kafka.py") == "b'hello'\n"
-    assert "records" in output_of("streamctl sql").lower()
-    assert "events" in output_of("verify")
+    assert output_of("streamctl sql").split()[-4:] == ["ann", "8", "bob", "12"]
 
 
 def test_every_make_target_and_every_file_it_names_is_there() -> None:

@@ -1,7 +1,6 @@
 """The schema registry guide works as printed, and streamctl and the console decode through a registry."""
 
 import html
-import json
 from decimal import Decimal
 
 import pytest
@@ -12,51 +11,27 @@ from streamkeep.serializers.registry import RegistrySerializer
 from streamkeep.testing import Cluster
 from tests.support.cli.program import Streamctl
 from tests.support.console import Visitor, running_console
-from tests.support.documents import Typist, blocks
+from tests.support.documents import RegistryTypist, blocks
 from tests.support.schema_registry import MockRegistry
 
 pytestmark = pytest.mark.process
 
-PRINTED_URL = "http://localhost:8081"
 OLD_URL = "http://old-registry:8081"
 GUIDE = "docs/guides/schema-registry.md"
 PRICE = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
 ORDER = {"type": "record", "name": "Order", "fields": [{"name": "price", "type": PRICE}]}
 
 
-class RegistryTypist(Typist):
-    """Follows a guide whose `dev` cluster has its registry on a free port."""
-
-    def __init__(self, home):
-        super().__init__(home, exports_bootstrap=False, serves_kafka=True)
-        self._ports += " --registry-port 0"
-        self.url = PRINTED_URL
-
-    def write(self, block):
-        return super().write(block._replace(text=block.text.replace(PRINTED_URL, self.url)))
-
-    def shell(self, line):
-        printed = super().shell(line.replace(PRINTED_URL, self.url))
-        if line.endswith("--detach"):
-            self.url = json.loads(super().shell(".venv/bin/streamctl context show -o json"))[
-                "schema_registry"
-            ]
-        return printed
-
-
 def test_the_guide_does_what_it_says(tmp_path):
     typist = RegistryTypist(tmp_path)
-    for block in blocks(GUIDE):
-        if block.kind == "json":
-            typist.write(block)
     try:
         typist.follow(GUIDE)
         subjects = typist.shell(".venv/bin/streamctl schema list -o name").split()
     finally:
         typist.shell(".venv/bin/streamctl dev stop")
 
-    assert subjects == ["alerts-value", "orders-value", "sales-value"]
-    assert list(tmp_path.glob("export/sales/*.parquet"))
+    assert subjects == ["alerts-value", "tea-orders-value", "teashop-value"]
+    assert list(tmp_path.glob("export/teashop/*.parquet"))
 
 
 def test_the_migration_guide_does_what_it_says(tmp_path, monkeypatch):

@@ -65,7 +65,7 @@ def stop_cleanly(server):
 def produce_orders(typist, home, count):
     lines = [f"c{n % 10}|" + json.dumps({"customer": f"c{n % 10}", "cents": n}) for n in range(count)]
     (home / "orders.txt").write_text("\n".join(lines) + "\n")
-    typist.shell(".venv/bin/streamctl produce orders -K '|' --file orders.txt")
+    typist.shell(".venv/bin/streamctl produce web-orders -K '|' --file orders.txt")
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="the guide uses curl")

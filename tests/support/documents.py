@@ -32,6 +32,7 @@ _BLOCK = re.compile(r"^```(\w+)(?: ([\w.-]+))?\n(.*?)^```$", re.MULTILINE | re.D
 _CONTINUED = "\\\n"
 _ADDRESS = "localhost:7101"
 _KAFKA_ADDRESS = "localhost:9092"
+_REGISTRY_URL = "http://localhost:8081"
 
 
 class Block(NamedTuple):
@@ -73,14 +74,18 @@ class Typist:
 
         AssertionError if one fails, or prints something else than the document says.
         """
+        return self.follow_blocks(blocks(document), document)
+
+    def follow_blocks(self, chosen: list[Block], document: str) -> dict[str, str]:
+        """Like `follow`, for some of the document's blocks."""
         said: dict[str, str] = {}
         printed = ""
-        for block in blocks(document):
+        for block in chosen:
             if block.kind == "sh":
                 outputs = [(line, self.shell(line)) for line in block.commands()]
                 said |= dict(outputs)
                 printed = "".join(output for _, output in outputs)
-            elif block.kind in ("python", "toml"):
+            elif block.kind in ("python", "toml") or (block.kind == "json" and block.title):
                 self.write(block)
             elif block.kind == "text":
                 assert printed == block.text, f"{document} says:\n{block.text}\nit printed:\n{printed}"
@@ -133,3 +138,23 @@ class Typist:
         )
         assert done.returncode == 0, f"{command}: {done.stderr}"
         return done.stdout
+
+
+class RegistryTypist(Typist):
+    """Follows a guide whose `dev` cluster has its registry on a free port."""
+
+    def __init__(self, home):
+        super().__init__(home, exports_bootstrap=False, serves_kafka=True)
+        self._ports += " --registry-port 0"
+        self.url = _REGISTRY_URL
+
+    def write(self, block):
+        return super().write(block._replace(text=block.text.replace(_REGISTRY_URL, self.url)))
+
+    def shell(self, line):
+        printed = super().shell(line.replace(_REGISTRY_URL, self.url))
+        if line.endswith("--detach"):
+            self.url = json.loads(super().shell(".venv/bin/streamctl context show -o json"))[
+                "schema_registry"
+            ]
+        return printed

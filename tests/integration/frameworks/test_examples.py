@@ -56,14 +56,14 @@ def test_fastapi_counts_each_view_that_it_accepts_through_a_kill_and_a_stop(tmp_
             until(lambda: server.log.read_text().count(STARTED) == 3)
             load.go_on()
             stop_as_systemd(server)
-        clicks = Counter(service.typist.shell(".venv/bin/streamctl consume clicks -e -f '%k\\n'").split())
+        clicks = Counter(service.typist.shell(".venv/bin/streamctl consume views -e -f '%k\\n'").split())
         assert Counter(pages[number % 8] for number in load.answers) <= clicks
         server = service.serve(STARTED, workers=1)
         until(lambda: service.ask("GET", "/pages") == [clicks])
 
         # With more partitions than its state has, the application fails: first running, then at the start.
         with Admin(service.typist.bootstrap) as admin:
-            admin.add_partitions("clicks", 5)
+            admin.add_partitions("views", 5)
             assert server.wait(TIMEOUT_S) != 0
             assert service.serve(STARTED, workers=1).wait(TIMEOUT_S) != 0
             assert not admin.describe_groups(["page-views"]).values_or_raise()["page-views"].members

@@ -93,13 +93,14 @@ def _use(said: str) -> None:
     assert _run_readme("with_kafka.py") == "b'hello'\n", "one port is enough for Kafka's clients"
     for port in set(published_ports()) - {9092}:
         _publish(port, used)
-    asyncio.run(_create_topic("events"))
-    assert "b'EWR-IAH'" in _run_readme("first.py")
+    asyncio.run(_create_topic("rides"))
+    _run_readme("first.py")
+    assert "receipt for bob" in _run_readme("receipts.py")
     registry = SchemaRegistryClient({"url": "http://localhost:8081"})
-    assert registry.register_schema("events-value", Schema('"string"', "AVRO")) > 0
+    assert registry.register_schema("rides-value", Schema('"string"', "AVRO")) > 0
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar()))
     browser.open(re.findall(r"The console is at (\S+)", said)[0], timeout=TIMEOUT_S)
-    assert b"events" in browser.open("http://127.0.0.1:7100/topics/events", timeout=TIMEOUT_S).read()
+    assert b"rides" in browser.open("http://127.0.0.1:7100/topics/rides", timeout=TIMEOUT_S).read()
     assert used == set(published_ports())
 
 
@@ -111,9 +112,9 @@ def _use_gateway() -> None:
 
     for port in (8082, 8083):
         _publish(port, set())
-    urllib.request.urlopen("http://localhost:8082/v1/topics/events/records?key=web", b"tea", TIMEOUT_S)
+    urllib.request.urlopen("http://localhost:8082/v1/topics/rides/records?key=web", b"tea", TIMEOUT_S)
     with grpc.insecure_channel("127.0.0.1:8083", [("grpc.enable_http_proxy", 0)]) as channel:
-        request = ReadRequest(topic="events", start="earliest", key=b"web")
+        request = ReadRequest(topic="rides", start="earliest", key=b"web")
         responses = GatewayServiceStub(channel).Read(request, timeout=TIMEOUT_S)
         assert next(record.value for each in responses for record in each.records) == b"tea"
 
