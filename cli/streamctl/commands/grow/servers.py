@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 from streamctl.commands.dev.addresses import is_loopback
 from streamkeep_common.balance import siblings
+from streamkeep_common.settings.listeners import is_wildcard
+from streamkeep_common.settings.types import MemberList
 from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
@@ -34,16 +36,21 @@ class Servers:
     def member_addresses(self) -> dict[int, str]:
         """Return where servers reach each coordinator. Other listeners have other addresses."""
         return {
-            each.coordinator_id: advertised(self.coordinator_settings.get(each.coordinator_id, {}))
-            or each.address
+            each.coordinator_id: self._own_address(each.coordinator_id) or each.address
             for each in self.quorum.members
         }
+
+    def _own_address(self, number: int) -> str:
+        """Return the address that a coordinator gives the others, or "" if its settings leave that open."""
+        settings = self.coordinator_settings.get(number, {})
+        named = dict(MemberList().parse(text)) if (text := settings.get("initial_members")) else {}
+        return settings.get("advertised") or named.get(number) or advertised(settings)
 
 
 def advertised(settings: Values, prefix: str = "") -> str:
     """Return the address of the listener whose settings have this prefix, or "" if they do not give it."""
     address = settings.get(f"{prefix}advertised") or settings.get(f"{prefix}listen", "")
-    return "" if address.endswith(":0") else address
+    return "" if address.endswith(":0") or is_wildcard(address) else address
 
 
 def machine_of(address: str) -> str:
