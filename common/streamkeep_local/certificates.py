@@ -92,11 +92,7 @@ class Authority:
         Returns False, and changes nothing, unless this authority has issued it to somebody else.
         """
         old = x509.load_pem_x509_certificate(path.read_bytes())
-        try:
-            old.verify_directly_issued_by(self._certificate)
-        except (ValueError, InvalidSignature):
-            return False
-        if old.subject == old.issuer:
+        if not self.has_issued(old):
             return False
         draft = _draft(old.subject, old.issuer, old.public_key(), lifetime)
         for each in old.extensions:
@@ -104,6 +100,14 @@ class Authority:
                 draft = draft.add_extension(each.value, critical=each.critical)
         write_private(path, draft.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
         return True
+
+    def has_issued(self, certificate: x509.Certificate) -> bool:
+        """Return whether this authority has issued the certificate to somebody else."""
+        try:
+            certificate.verify_directly_issued_by(self._certificate)
+        except (ValueError, InvalidSignature):
+            return False
+        return certificate.subject != certificate.issuer
 
     def _create(self, name: str) -> None:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)

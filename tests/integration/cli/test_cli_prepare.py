@@ -108,6 +108,39 @@ def test_an_update_changes_the_addresses_and_keeps_other_variables():
     }
 
 
+def test_a_corrected_address_gets_new_certificates_on_request_unless_another_ca_has_issued_them():
+    def names(name):
+        found = certificate(name).extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        return [each.value for each in found.value]
+
+    prepare("a typo c --console --registry")
+    Authority(Path("public")).issue("console", folder=SHOP / "machine-2")
+    (SHOP / "cluster.toml").write_text((SHOP / "cluster.toml").read_text().replace("typo", "b"))
+    before = files()
+    assert "Kept shop/machine-2/server.crt" in prepare("").stderr
+    assert files() == before
+    prepare("--update")
+    assert names("machine-2/server") == names("machine-2/registry") == ["b"]
+    assert {name for name in changed_since(before) if name.endswith(".crt")} == {
+        "shop/machine-2/server.crt",
+        "shop/machine-2/registry.crt",
+    }
+
+
+@pytest.mark.parametrize("loopback", ["localhost", "127.0.0.1", "::1"])
+def test_a_machine_on_loopback_gets_no_peers_that_cannot_reach_it(loopback):
+    prepare(loopback)
+    before = files()
+    assert "--update" in prepare("b c", expect=2).stderr
+    assert files() == before
+
+
+def test_services_that_get_a_registry_later_are_to_be_restarted():
+    prepare("a --gateway")
+    assert "Restart" not in prepare("--console").stderr
+    assert "Restart streamkeep-console and streamkeep-gateway" in prepare("--registry").stderr
+
+
 def test_another_bucket_needs_an_update():
     prepare(f"a {EVERYTHING}")
     assert "--update" in prepare("--bucket s3://other", expect=2).stderr

@@ -52,8 +52,8 @@ def _next_steps(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str
     for number, host in enumerate(plan.hosts, start=1):
         if folder.machine(number) in changed:
             yield f"{_script(folder.machine(number) / 'install.sh')} root@{host}"
-    if before and _broker_options(before) != _broker_options(plan):
-        yield "# Restart streamkeep-broker on one machine at a time, so that it gets the new options."
+    if before:
+        yield from _restarts(before, plan)
     context = f"--context {quote(plan.context)}"
     known = before.coordinators if before else {}
     members = " ".join(quote(f"{id_}@{at}") for id_, at in plan.coordinators.items() if id_ not in known)
@@ -67,6 +67,14 @@ def _next_steps(folder: Folder, before: Plan | None, plan: Plan) -> Iterator[str
         yield f"streamctl cluster rebalance {context}"
     if plan.needs_provisioning and (before is None or replace(before, hosts=plan.hosts) != plan):
         yield _script(folder.path / "provision.sh")
+
+
+def _restarts(before: Plan, plan: Plan) -> Iterator[str]:
+    if _broker_options(before) != _broker_options(plan):
+        yield "# Restart streamkeep-broker on one machine at a time, so that it gets the new options."
+    running = [f"streamkeep-{name}" for name in ("console", "gateway") if name in before.services(1)]
+    if running and plan.registry and not before.registry:
+        yield f"# Restart {' and '.join(running)} to use the registry."
 
 
 def _broker_options(plan: Plan) -> tuple[object, ...]:

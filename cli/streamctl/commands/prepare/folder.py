@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import secrets
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -50,8 +51,8 @@ def read_plan(path: Path) -> Plan | None:
 class Folder:
     """A cluster's folder. Only a new one gets a CA. Raises CommandError if the CA is unusable.
 
-    With `updates`, variables and bucket keys that differ from the plan are replaced. Otherwise they are
-    listed in `kept`.
+    With `updates`, variables, certificates and bucket keys that differ from the plan are replaced. Otherwise
+    they are listed in `kept`.
     """
 
     def __init__(self, path: Path, *, is_new: bool = False, updates: bool = False) -> None:
@@ -96,7 +97,7 @@ class Folder:
                 try:
                     (self.written if self.authority.renew(path, LIFETIME) else self.kept).append(path)
                 except ValueError:
-                    raise CommandError(f"{path} is not a PEM certificate; restore or remove it") from None
+                    raise _not_a_certificate(path) from None
 
     def _prepare_machine(self, plan: Plan, number: int) -> None:
         folder = self.machine(number)
@@ -111,10 +112,20 @@ class Folder:
             self._share(folder / name, _template(name))
 
     def _certify(self, folder: Path, name: str, *names: x509.GeneralName) -> None:
-        if not (folder / f"{name}.crt").exists():
+        path = folder / f"{name}.crt"
+        if not path.exists() or (self._lacks(path, names) and self._may_replace(path)):
             self.written += self.authority.issue(
                 name, names=names, usages=_USAGES[name], lifetime=LIFETIME, folder=folder
             )
+
+    def _lacks(self, path: Path, names: Sequence[x509.GeneralName]) -> bool:
+        """Return whether the CA has issued this certificate for another address."""
+        try:
+            found = x509.load_pem_x509_certificate(path.read_bytes())
+        except ValueError:
+            raise _not_a_certificate(path) from None
+        lists = (it.value for it in found.extensions if isinstance(it.value, x509.SubjectAlternativeName))
+        return self.authority.has_issued(found) and not {*names} <= {*chain(*lists)}
 
     def _share(self, path: Path, default: bytes | None) -> None:
         """Add a file that is the same on all machines. It is copied, with any edits, if one has it."""
@@ -140,17 +151,23 @@ class Folder:
 
     def _set(self, path: Path, data: bytes) -> None:
         self._add(path, data)
-        if path.read_bytes() == data:
-            return
-        if self._updates:
+        if path.read_bytes() != data and self._may_replace(path):
             self._write(path, data)
-        else:
+
+    def _may_replace(self, path: Path) -> bool:
+        """Return whether an outdated file is to be replaced, and otherwise list it in `kept`."""
+        if not self._updates:
             self.kept.append(path)
+        return self._updates
 
     def _write(self, path: Path, data: bytes) -> None:
         write_private(path, data, mode=0o700 if path.suffix == ".sh" else 0o600)
         if path not in self.written:
             self.written.append(path)
+
+
+def _not_a_certificate(path: Path) -> CommandError:
+    return CommandError(f"{path} is not a PEM certificate; restore or remove it")
 
 
 def _template(name: str) -> bytes:

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 from ipaddress import ip_address
 from typing import Any, Final
 
+from streamctl.commands.dev.addresses import is_loopback
 from streamkeep_common.bucket_urls import checked_bucket_url, folder_of
 
 QUORUM_SIZE: Final = 3
@@ -18,6 +19,7 @@ SETTINGS: Final = "/etc/streamkeep"
 
 _LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"
 _HOST_NAME: Final = re.compile(rf"(?=.{{1,253}}\Z)({_LABEL}\.)*(?!\d+\Z){_LABEL}")
+_TO_CORRECT: Final = "To correct an earlier address, change it in cluster.toml, and run this with --update"
 _INTRODUCTION: Final = (
     "# What `streamctl cluster prepare` was given. A machine's id is its place in `hosts`.\n"
 )
@@ -59,8 +61,11 @@ class Plan:
             raise ValueError("each machine needs an address of its own")
         if 1 < len(self.hosts) < QUORUM_SIZE:
             raise ValueError(
-                "a cluster of two machines stops when either of them fails; give it one, or at least three"
+                "a cluster of two machines stops when either of them fails; give it one, or at least three. "
+                f"{_TO_CORRECT}"
             )
+        if 0 < len(local := list(filter(is_loopback, self.hosts))) < len(self.hosts):
+            raise ValueError(f"the other machines cannot reach {local[0]}. {_TO_CORRECT}")
         if self.bucket and not (folder_of(checked_bucket_url(self.bucket)) or self.tier_credentials):
             raise ValueError("this bucket needs --tier-credentials: a file with its keys, or `machine`")
         if not self.tier_options.isprintable() or "'" in self.tier_options:
