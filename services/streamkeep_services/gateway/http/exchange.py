@@ -100,7 +100,8 @@ def _heeded(given: dict[str, list[str]], known: tuple[str, ...]) -> dict[str, li
         ignored |= unknown
     if unknown := unknown - ignored:
         name = min(unknown)[:80]
-        raise ValueError(f"the parameter `{name}` is unknown; if it is the sender's own, add ignore={name}")
+        what = "is only for /batches" if name == "split" else "is unknown"
+        raise ValueError(f"the parameter `{name}` {what}; if it is the sender's own, add ignore={name}")
     return {name: values for name, values in given.items() if name not in ignored}
 
 

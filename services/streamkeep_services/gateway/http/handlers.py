@@ -51,10 +51,7 @@ async def publish_batch(
     """Store several records: those of a Batch or, with `split`, one for each JSON line or array item."""
     headers = _kept_headers(exchange, query)
     body = await _body(gateway, caller, exchange)
-    if query.split is UNSET:
-        records = new_records(parse(body, shapes.Batch))
-    else:
-        records = split_records(body, query, headers)
+    records = new_records(_batch_of(body)) if query.split is UNSET else split_records(body, query, headers)
     size_bytes = len(body) + len(records.values) * repeated_bytes(query, headers)
     positions = await gateway.publish(
         caller, exchange.path["topic"], records, _formats(caller, query), size_bytes
@@ -160,6 +157,15 @@ async def _body(gateway: Gateway, caller: Caller, exchange: Exchange) -> bytes:
 
     with Share(gateway.budget, "requests") as share:
         return await exchange.body(count)
+
+
+def _batch_of(body: bytes) -> shapes.Batch:
+    try:
+        return parse(body, shapes.Batch)
+    except ValueError as error:
+        if b'"records"' in body:
+            raise
+        raise ValueError(f"{error}; if it has only the values, add split=lines or split=array") from None
 
 
 def _kept_headers(exchange: Exchange, query: shapes.RecordQuery) -> list[tuple[str, bytes]]:
