@@ -13,7 +13,7 @@ from ipaddress import ip_address
 import pytest
 from cryptography import x509
 
-from streamkeep import Producer
+from streamkeep import Consumer, Producer
 from streamkeep.connect import Refused, Unavailable
 from streamkeep.connect.connectors.http import endpoint, sink
 from streamkeep.connect.tasks import garbage, progress
@@ -160,6 +160,26 @@ async def test_retries_do_not_keep_the_buffers_of_earlier_attempts(
     assert sum(type(each) is PartitionBuffer and each.key.topic == topic for each in gc.get_objects()) < 7
 
 
+@both_formats
+async def test_a_slow_servers_backlog_does_not_keep_partitions_from_a_new_task(
+    cluster, fill, server, http, form
+):
+    async def slowly(_reader, writer):
+        await asyncio.sleep(0.02)
+        writer.write(response(200, "", "Connection: close"))
+
+    topic = await cluster.topic(partitions=2)
+    for partition in range(2):
+        await fill(range(1_000), topic, partition=partition)
+    definition, server.fault = http(topic, form, batch_records=2), lambda _: slowly
+    group = f"connect.{definition['name']}"
+    async with running(cluster.bootstrap, definition), Consumer(cluster.bootstrap, group=group) as other:
+        await until(lambda: server.requests)
+        await other.subscribe(topic)
+        await other.next_batches()
+        assert sum(len(each.body.split()) for each in server.requests) < 1_000
+
+
 async def test_an_endless_response_is_cut_off_by_its_size(cluster, fill, server, http, monkeypatch):
     monkeypatch.setattr(endpoint, "_MAX_RESPONSE_BYTES", 2**20)
     server.fault = lambda _: endless(b"HTTP/1.1 200 OK\r\n\r\n", b"." * 65_536)
@@ -203,11 +223,24 @@ async def test_a_large_batch_is_split_and_retries_repeat_no_finished_part(cluste
     definition = http(topic := await fill([*NUMBERS, 10**30, 12]), "jsonl")
     server.fault = lambda request: response(413) if len(request.body) > 10 else None
     for _ in range(3):
-        with pytest.raises(Unavailable, match=r"413.*bad_records"):
+        with pytest.raises(Unavailable, match=rf"offset 12 of {topic}/0, .* 413.*bad_records"):
             await run_once(cluster.bootstrap, definition)
     definition["config"]["bad_records"] = [{"status": 413}]
     await run_once(cluster.bootstrap, definition)
     assert (server.lines, await dead(topic)) == ([*NUMBERS, "12"], [str(10**30)])
+
+
+@pytest.mark.parametrize("rules", [[], [{"status": 413}]])
+async def test_batches_stay_within_a_limit_that_the_server_has_shown(cluster, fill, server, http, rules):
+    definition = http(topic := await fill(range(1_000, 1_200)), "jsonl", bad_records=rules)
+    server.fault = lambda request: response(413) if len(request.body) > 200 else None
+    async with running(cluster.bootstrap, definition):
+        await until(lambda: len(server.lines) == 200)
+        server.requests.clear()
+        await fill(range(1_200, 1_400), topic)
+        await until(lambda: len(server.lines) == 400)
+    assert server.lines == list(map(str, range(1_000, 1_400)))
+    assert max(len(each.body) for each in server.requests) <= 200
 
 
 async def test_each_record_is_one_line_or_one_dead_letter_even_after_an_outage(

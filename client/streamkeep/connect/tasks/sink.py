@@ -40,6 +40,9 @@ from streamkeep_common.topics import is_internal
 _logger = get_logger(__name__)
 
 _POLL_S = 1.0
+_POLL_RECORDS = 10_000
+_POLL_WRITES = 20
+"""Partitions move to other tasks only during a poll, so one poll must not bring the work of many minutes."""
 _LAYOUTS = "layouts"
 
 
@@ -81,8 +84,8 @@ class SinkRun:
             stack.push_async_callback(self._writer.aclose)
             stack.callback(self._count_garbage)
             await self._open()
-            limits = self._writer.sink.batching()
             while self._ends or not self._runtime.job.once:
+                limits = self._writer.sink.batching()
                 await self._poll(limits)
                 await self._start_newly_assigned()
                 await self._write_due(limits)
@@ -124,8 +127,9 @@ class SinkRun:
     async def _poll(self, limits: Batching) -> None:
         waiting = (each for each in self._input.owned() if each.records and each.plan is None)
         timeout_s = min([_POLL_S, *(each.since_s + limits.max_wait_s - self._now_s() for each in waiting)])
+        max_records = int(min(_POLL_RECORDS, _POLL_WRITES * max(1, limits.max_records)))
         try:
-            await self._input.poll(max(0, timeout_s))
+            await self._input.poll(max(0, timeout_s), max_records)
         except OffsetOutOfRangeError as error:
             await self._skip_deleted(error)
         for buffer in self._input.owned():

@@ -130,13 +130,13 @@ class SinkInput:
             [*definition.topics, *patterns], on_assigned=self._on_assigned, on_revoked=self._on_revoked
         )
 
-    async def poll(self, timeout_s: float) -> None:
+    async def poll(self, timeout_s: float, max_records: int) -> None:
         """Wait up to `timeout_s` for records, and add them to their partitions' buffers."""
         batches = []
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s) as self._polling:
-                    batches = await self._consumer.next_batches()
+                    batches = await self._consumer.next_batches(max_records=max_records)
         finally:
             self._polling = None
         offsets, now_ms = defaultdict(list), self._clock.now_ms()

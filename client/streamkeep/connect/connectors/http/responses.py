@@ -29,6 +29,10 @@ class Response(NamedTuple):
     def is_temporary(self) -> bool:
         return self.status in (408, 429) or self.status >= 500 or "retry-after" in self.headers
 
+    @property
+    def is_too_large(self) -> bool:
+        return self.status == TOO_LARGE and not self.is_temporary
+
     def retry_after_s(self, now_s: float) -> float:
         """Return the wait that the server asks for, or 0. A date is compared with the server's own clock."""
         asked = self.headers.get("retry-after", "")
@@ -44,6 +48,8 @@ class Response(NamedTuple):
             return "check the credentials"
         if self.status == 415:
             return "check 'format', or set a Content-Type in 'headers'"
+        if self.is_too_large:
+            return "raise the server's limit, or add { status = 413 } to 'bad_records' to reject such records"
         if self.status in RECORD_STATUSES:
             return "if this response means that a record is bad, describe it in 'bad_records'"
         return "" if self.is_temporary else "check 'url'"

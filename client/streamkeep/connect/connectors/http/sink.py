@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from streamkeep.connect import Batching, Record, Rejected, Sink, Unavailable
 from streamkeep.connect.connectors.http.endpoint import Endpoint
 from streamkeep.connect.connectors.http.requests import idempotency_key, json_lines
-from streamkeep.connect.connectors.http.responses import TOO_LARGE, Response
+from streamkeep.connect.connectors.http.responses import RECORD_STATUSES, Response
 from streamkeep.connect.connectors.http.settings import Settings
 from streamkeep.connect.errors import TooSlow
 from streamkeep.connect.schemas import check_registry
@@ -36,11 +36,12 @@ class HttpSink(Settings, Sink):
         self._opened = AsyncExitStack()
         self._has_responded = False
         self._has_delivered = False
+        self._batch_bytes = self.batch_bytes
 
     def batching(self) -> Batching:
         if self.format == "record":
             return Batching(max_records=1)  # Each is committed, so that a crash repeats only one.
-        return Batching(self.batch_records, self.batch_bytes, self.batch_wait_s)
+        return Batching(self.batch_records, self._batch_bytes, self.batch_wait_s)
 
     async def open(self) -> None:
         self._endpoint = await self._opened.enter_async_context(aclosing(Endpoint(self, self.context)))
@@ -66,7 +67,8 @@ class HttpSink(Settings, Sink):
         for index, record in enumerate(records):
             if record.value is not None:
                 key = idempotency_key(self.context.name, self.context.partition, record, index)
-                self._raise_unless_accepted(await self._post(record.value, {"Idempotency-Key": key}))
+                response = await self._post(record.value, {"Idempotency-Key": key})
+                self._raise_unless_accepted(response, record)
 
     async def _write_lines(self, records: Sequence[Record]) -> None:
         try:
@@ -80,10 +82,25 @@ class HttpSink(Settings, Sink):
         if not body:
             return
         response = await self._post(body, {})
-        if self._blames_record(response) and records[0].offset == records[-1].offset:
+        alone = records[0] if records[0].offset == records[-1].offset else None
+        if alone and self._blames_record(response):
             await self._confirm_blame(response)
-        self._raise_unless_accepted(response)
+        elif not alone and response.is_too_large:
+            self._shrink_batches(len(body))
+        self._raise_unless_accepted(response, alone)
         self._has_delivered = True
+
+    def _shrink_batches(self, refused_bytes: int) -> None:
+        """Keep later batches from being refused too, until the task restarts."""
+        if refused_bytes // 2 < self._batch_bytes:
+            self._batch_bytes = refused_bytes // 2
+            _logger.warning(
+                "%s: %s refused a batch of %d bytes as too large, so batches are now sent at half that size; "
+                "to avoid such attempts, lower 'batch_bytes'",
+                self.context.name,
+                self._endpoint.origin,
+                refused_bytes,
+            )
 
     async def _confirm_blame(self, refusal: Response) -> None:
         """Raise Unavailable if a batch without any record fails too, other than for being empty."""
@@ -117,13 +134,16 @@ class HttpSink(Settings, Sink):
         self._has_responded = True
         return response
 
-    def _raise_unless_accepted(self, response: Response) -> None:
+    def _raise_unless_accepted(self, response: Response, alone: Record | None = None) -> None:
+        """`alone` is the request's record, if it had only one."""
         if response.is_success:
             return
         problem = self._endpoint.describe(response)
         if self._blames_record(response):
             raise Rejected(problem)
-        kind = TooSlow if response.status == TOO_LARGE and not response.is_temporary else Unavailable
+        if alone and response.status in RECORD_STATUSES and (partition := self.context.partition):
+            problem = f"for offset {alone.offset} of {partition.topic}/{partition.number}, {problem}"
+        kind = TooSlow if response.is_too_large else Unavailable
         message = f"{problem}; {response.advice}" if response.advice else problem
         raise kind(message, retry_after_s=self._retry_after_s(response))
 
