@@ -2,6 +2,7 @@
 
 import json
 import re
+import string
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime
@@ -10,6 +11,7 @@ from decimal import Decimal
 import pytest
 
 from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected, Unavailable
+from streamkeep.connect.connectors.sql import mysql_columns
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.writer import Writer
 
@@ -167,6 +169,16 @@ def test_the_advised_binary_format_is_accepted(target):
     assert target.sql("select * from t") == [(b"\0\xff", b"plain text")]
 
 
+def test_a_column_that_may_hold_text_gets_a_warning_until_its_format_is_set(target, caplog):
+    target.sql("create table t (id varbinary(9) primary key, photo blob, digest binary(4))")
+    row = {"id": "a", "digest": "c0de"}
+    mysql_columns._warn_of_decoding.cache_clear()
+    write(target, row, binary_format={"digest": "text"})
+    assert "base64" not in caplog.text
+    write(target, row)
+    assert re.findall(r"base64 for column '(\w+)'", caplog.text) == ["digest"]
+
+
 @pytest.mark.parametrize("key", [["id"], ["id", "n", "region"]])
 def test_a_created_table_merges_no_keys_whatever_the_defaults(target, key):
     target.sql("alter database character set latin1", "set global default_storage_engine = MyISAM")
@@ -176,6 +188,17 @@ def test_a_created_table_merges_no_keys_whatever_the_defaults(target, key):
     assert not write(target, *rows, auto_create=True, key=key)
     write(target, rows[0] | {"note": long}, auto_create=True, key=key)
     assert dict(target.sql("select id, note from t")) == dict.fromkeys(keys) | {"a": long}
+
+
+@pytest.mark.parametrize("mode", ["default", "'ANSI_QUOTES'"])
+def test_a_column_may_have_any_punctuation_in_its_name(target, mode):
+    target.sql(f"set global sql_mode = {mode}")
+    names = [f"a{each}b" for each in (*string.punctuation, " ", "%s", "%(a)s", "``", '""', "` int")]
+    key, row = '`k"', dict.fromkeys(names, 1)
+    for value in (1, 2):
+        write(target, {key: 1} | dict.fromkeys(names[: 20 * value], value), auto_create=True, key=[key])
+    write(target, {key: 2} | row)
+    assert target.sql("select * from t") == [(1, *[2] * len(names)), (2, *row.values())]
 
 
 @pytest.mark.parametrize("name", ["space ", "🦆"])

@@ -67,13 +67,19 @@ class MysqlDialect(Dialect):
         if (table := super().describe(name)) is None:
             return None
         declarations = {row[0]: Declaration._make(row) for row in self._about(name, _COLUMNS)}
-        key = self._settings.key_of(name) or table.key
+        primary = tuple(map(self._unescaped, table.key))
+        key = self._settings.key_of(name) or primary
         zone, zone_name = self._zone_for(declarations, key)
         columns = {
-            each: typed(column, declarations[each], self._settings, is_key=each in key + table.key, zone=zone)
-            for each, column in table.columns.items()
+            each: typed(column, declarations[each], self._settings, is_key=each in key + primary, zone=zone)
+            for each, column in zip(map(self._unescaped, table.columns), table.columns.values(), strict=True)
         }
-        return _MysqlTable(name, columns, table.key, declarations, zone_name)
+        return _MysqlTable(name, columns, primary, declarations, zone_name)
+
+    def _unescaped(self, name: str) -> str:
+        """SQLAlchemy takes a column's name from SHOW CREATE TABLE, and leaves the quotes in it doubled."""
+        quote = self._connection.dialect.identifier_preparer.final_quote
+        return name.replace(2 * quote, quote)
 
     def missing_for_offsets(self) -> list[str]:
         # An offset that is not rolled back would skip the records of a failed write.

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import datetime
+import logging
 import math
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from typing import NamedTuple
 
 import msgspec
@@ -21,6 +22,8 @@ from streamkeep.connect.connectors.sql.rounding import (
 from streamkeep.connect.connectors.sql.rows import Column, Converter, text_of
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.datatypes.times import format_of, read_instant
+
+log = logging.getLogger(__name__)
 
 _BINARY_TYPES = ("binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob")
 _TIME_TYPES = ("time", "datetime", "timestamp")
@@ -90,9 +93,22 @@ def _binary_column(column: Column, declared: Declaration, settings: Settings, *,
     default = "text" if is_key and declared.type != "blob" else "base64"
     formats = {name.lower(): each for name, each in settings.binary_format.items()}
     is_text = formats.get(declared.name.lower(), default) == "text"
+    if not (is_text or declared.type == "blob" or declared.name.lower() in formats):
+        _warn_of_decoding(declared.name)
     return column._replace(
         convert=partial(_text_bytes if is_text else _decoded_bytes, declared),
         holds=None if is_text else "binary",
+    )
+
+
+@cache
+def _warn_of_decoding(name: str) -> None:
+    """Text such as a hexadecimal digest is also valid base64, so no record would show the mistake."""
+    log.warning(
+        "the sink decodes base64 for column %r, where Streamkeep 0.6.0 and earlier stored the text. Set "
+        'binary_format = { %s = "text" } if the column holds text, or "base64" to end this warning',
+        name,
+        name,
     )
 
 
