@@ -166,6 +166,7 @@ async def judge(cluster: Cluster, left_out: Sequence[str], *, timeout_s: float) 
     dirs = await admin.describe_all_log_dirs(list(servers.broker_settings))
     outdated = [
         *updates.of_hosts(servers, dirs.succeeded),
+        *updates.of_racks(servers),
         *updates.of_settings(servers),
         *updates.of_topics(topics, left_out, default_min_isr),
         *updates.of_clients(servers),

@@ -12,6 +12,7 @@ from streamctl.commands.grow.survival import Remark
 from streamctl.context_file import Context
 from streamctl.reports.topics import required_isr_of
 from streamctl.text import brokers_text
+from streamkeep_common.balance import Racks
 from streamkeep_common.findings import listed
 from streamkeep_proto.v1.broker_pb2 import LogDir
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -29,7 +30,8 @@ def of_settings(servers: Servers) -> Iterator[Remark]:
         yield Remark(
             "broker-coordinators",
             f'Set coordinators = "{",".join(members)}" for {brokers_text(brokers)}, {_UNLESS}. No restart '
-            "is needed, but a broker with a new disk knows only these addresses.",
+            "is needed, but a broker with a new disk knows only these addresses. For prepared machines, run "
+            "`streamctl cluster prepare FOLDER --update` and their install.sh instead.",
         )
     for number, settings in servers.coordinator_settings.items():
         if len(_addresses(settings["initial_members"])) == 1:
@@ -82,6 +84,22 @@ def of_hosts(servers: Servers, dirs: Mapping[int, Sequence[LogDir]]) -> Iterator
                 "shared-host",
                 f"Move {brokers_text(sorted(brokers))} apart. Their addresses count as different machines, "
                 "but they run on one host, and would fail together with it.",
+            )
+
+
+def of_racks(servers: Servers) -> Iterator[Remark]:
+    """Name brokers that share a machine, unless their racks or shard ids tell the coordinator so."""
+    racks, machines = Racks(servers.cluster.brokers), servers.broker_machines()
+    has_enough_racks = len({*racks.of(racks.members)}) >= REPLICAS
+    for machine in sorted({machines[each] for each in racks.members}):
+        first, *others = (each for each in racks.members if machines[each] == machine)
+        are_shards = racks.siblings.get(first, frozenset()).issuperset(others)
+        if not (are_shards or (has_enough_racks and {*racks.of(others)} == {*racks.of([first])})):
+            yield Remark(
+                "shared-machine",
+                f"New topics and rebalances may put several replicas of a partition on "
+                f"{brokers_text([first, *others])} on {machine}, which would fail together. Set each "
+                "broker's rack to its machine's name, and restart one at a time.",
             )
 
 
