@@ -37,6 +37,7 @@ async def start_one_machine(site):
     await follow(site, *steps("Services and backups"))
     await checks.check_units(site, 1)
     await checks.check_services(site, 1)
+    await checks.check_repeated_provisioning(site)
     await checks.check_install_guards(site)
 
 

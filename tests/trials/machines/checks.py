@@ -58,6 +58,12 @@ async def check_certificates(site, number):
     await eventually(check)
 
 
+async def check_repeated_provisioning(site):
+    await site.run("streamctl cluster defaults --set tier=off --yes && production/provision.sh")
+    assert json.loads(await site.run("streamctl cluster defaults -o json"))["settings"]["tier"] == "off"
+    await site.run("streamctl cluster defaults --set tier=on")
+
+
 async def check_install_guards(site):
     first, second = ips(1)[0], ips(2)[0]
     install = "production/machine-1/install.sh"

@@ -19,12 +19,6 @@ create_user() {
     echo "$users" | grep -qx "$1" || admin user create "$1" --new-password-file "$2"
 }
 
-if has backup; then
-    admin acl add User:backup --operation alter,cluster-action --cluster
-    admin acl add User:backup --operation describe --topic '*' --group '*'
-    admin tier enable "$BUCKET"
-    admin cluster defaults --set tier=on
-fi
 if has registry; then
     admin acl add User:registry --role registry
 fi
@@ -39,4 +33,14 @@ fi
 if has console && has registry; then
     create_user console "$folder/machine-1/console.password"
     admin acl add User:console --operation read,write,delete,alter --subject '*'
+fi
+
+# This comes last, so that a bucket that cannot be used yet holds up no other service.
+if has backup; then
+    admin acl add User:backup --operation alter,cluster-action --cluster
+    admin acl add User:backup --operation describe --topic '*' --group '*'
+    admin tier enable "$BUCKET"
+    # A default that an operator has set stays. Its source is "cluster".
+    defaults=$(admin cluster defaults --output json)
+    echo "$defaults" | grep -q '"tier": *"cluster"' || admin cluster defaults --set tier=on
 fi
