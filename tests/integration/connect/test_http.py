@@ -213,6 +213,17 @@ async def test_a_rule_that_every_request_matches_rejects_nothing(cluster, fill, 
     assert await dead(topic) == []
 
 
+@both_formats
+async def test_only_a_long_run_of_refusals_gets_a_notice(cluster, fill, server, http, *, caplog, form):
+    server.fault = refusing_negatives
+    definition = http(topic := await fill([*[-1] * 9, 1, -1]), form)
+    await run_once(cluster.bootstrap, definition)
+    assert "in a row" not in caplog.text
+    await fill([-1] * 11, topic)
+    await run_once(cluster.bootstrap, definition)
+    assert caplog.text.count("has refused 10 records in a row") == 1
+
+
 async def test_a_server_may_refuse_empty_batches(cluster, fill, server, http, dead):
     server.fault = lambda request: refusing_negatives(request) if request.body else response(400, "no data")
     await run_once(cluster.bootstrap, http(topic := await fill([1, -1, 2]), "jsonl"))

@@ -21,6 +21,7 @@ _logger = get_logger(__name__)
 RETRY = RetryPolicy(first_wait_ms=250, max_wait_ms=2_000)
 _RETRIES = 4
 _MAX_WAIT_S = 60
+_SUSPICIOUS_REFUSALS = 10
 
 
 @dataclass(kw_only=True)
@@ -37,6 +38,7 @@ class HttpSink(Settings, Sink):
         self._has_responded = False
         self._has_delivered = False
         self._batch_bytes = self.batch_bytes
+        self._refusals_in_a_row = 0
 
     def batching(self) -> Batching:
         if self.format == "record":
@@ -68,6 +70,7 @@ class HttpSink(Settings, Sink):
             if record.value is not None:
                 key = idempotency_key(self.context.name, self.context.partition, record, index)
                 response = await self._post(record.value, {"Idempotency-Key": key})
+                await self._watch_refusals(response, record)
                 self._raise_unless_accepted(response, record)
 
     async def _write_lines(self, records: Sequence[Record]) -> None:
@@ -87,6 +90,7 @@ class HttpSink(Settings, Sink):
             await self._confirm_blame(response)
         elif not alone and response.is_too_large:
             self._shrink_batches(len(body))
+        await self._watch_refusals(response, alone)
         self._raise_unless_accepted(response, alone)
         self._has_delivered = True
 
@@ -101,6 +105,21 @@ class HttpSink(Settings, Sink):
                 self._endpoint.origin,
                 refused_bytes,
             )
+
+    async def _watch_refusals(self, response: Response, alone: Record | None) -> None:
+        """Stopping instead would let a run of records that are really bad block all later ones."""
+        if response.is_success:
+            self._refusals_in_a_row = 0
+        elif alone and self._blames_record(response):
+            self._refusals_in_a_row += 1
+            if self._refusals_in_a_row == _SUSPICIOUS_REFUSALS:
+                await self.context.notices.post(
+                    "refusals",
+                    f"{self._endpoint.origin} has refused {_SUSPICIOUS_REFUSALS} records in a row, and each "
+                    "becomes a dead letter. If they are not bad, 'bad_records' also matches the response to "
+                    "a wrong URL or login: correct the settings, and send the dead letters again",
+                    is_new=True,
+                )
 
     async def _confirm_blame(self, refusal: Response) -> None:
         """Raise Unavailable if a batch without any record fails too, other than for being empty."""
