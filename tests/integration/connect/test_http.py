@@ -258,11 +258,11 @@ async def test_each_record_is_one_line_or_one_dead_letter_even_after_an_outage(
     cluster, fill, server, http, dead
 ):
     bad = ["1\n2", '{"a":', "", "text"]
-    definition = http(topic := await fill([bad[0], '{\r\n"a": 1}\n', *bad[1:], 2]), "jsonl")
+    definition = http(topic := await fill([bad[0], '{\r\n"a": 1}\n', *bad[1:], "\n2"]), "jsonl")
     script = iter([response(503)] * 2)
     server.fault = lambda _: next(script, None)
     async with running(cluster.bootstrap, definition):
-        await until(lambda: "2" in server.lines)
+        await until(lambda: " 2" in server.lines)
     assert (list(map(json.loads, server.lines)), await dead(topic)) == ([{"a": 1}, 2], bad)
 
 

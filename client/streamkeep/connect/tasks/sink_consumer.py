@@ -97,7 +97,8 @@ class PartitionBuffer:
         count = bisect_left(self.records.offsets, span.end)
         taken = self.records[:count]
         del self.records[:count]
-        self.bytes = self.bytes - size_of(taken) if self.records else 0
+        is_rest_shorter = len(self.records) < count
+        self.bytes = size_of(self.records) if is_rest_shorter else self.bytes - size_of(taken)
         return taken
 
     def _end_within(self, limits: Batching) -> int:

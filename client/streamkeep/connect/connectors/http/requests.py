@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Sequence
+from itertools import repeat
+from operator import contains
 
 import msgspec
 
@@ -39,11 +41,12 @@ def json_lines(records: Sequence[Record]) -> bytes:
     except _NOT_JSON:
         bad = [at for at, each in enumerate(records) if each.value is not None and not _is_json(each.value)]
         raise Rejected(f"the value is not JSON{registry_hint(records[bad[0]].value)}", *bad) from None
-    joined = b"".join(values)
-    if b"\n" in joined or b"\r" in joined:  # In valid JSON, they occur only between tokens.
-        values = [each.translate(_LINE_BREAKS_TO_SPACES) for each in values]
     values.append(b"")
-    return b"\n".join(values)
+    body = b"\n".join(values)
+    if b"\r" in body or any(map(contains, values, repeat(ord("\n")))):
+        # In valid JSON, line breaks occur only between tokens.
+        return b"\n".join(each.translate(_LINE_BREAKS_TO_SPACES) for each in values)
+    return body
 
 
 def _is_json(value: bytes) -> bool:
