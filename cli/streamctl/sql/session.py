@@ -34,10 +34,10 @@ from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
-from streamkeep.datatypes.oddities import declarable
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.columns import RECORD_TYPE
+from streamkeep.tables.decoding import remedy_of
 from streamkeep.tables.topic_table import (
     aliases_of,
     fields_of,
@@ -239,9 +239,7 @@ class Session:
         problem = f"the query read {', '.join(names)} as text, because of this: "
         if not isinstance(cause, ColumnError):
             return Notice(problem + str(cause).splitlines()[0].removesuffix("."))
-        fields = fields_of(self._in_views[cause.topic]).values()
-        types = {it.name: str(declarable(it.type)) for it in fields if it.name == cause.field}
-        return Notice(problem + cause.problem, types, needs_nulls=True)
+        return replace(remedy_of(cause), problem=problem + cause.problem)
 
     def _text_candidates(self, error: CommandError) -> list[list[str]]:
         """Return the sets of columns with which, as text, a statement may not have had this error."""

@@ -290,8 +290,8 @@ class Shape:
 
     def may_have_oddities(self) -> bool:
         """Return whether some part may be text only because of a few of its values."""
-        if self._expected == JSON:
-            return False
+        if self._expected == JSON:  # Only a part is compared with text by mistake, as in attrs['plan'].
+            return self._depth > 1 and not self._kinds.isdisjoint(_STRINGS)
         families = set(map(self._family, self._kinds))
         if self._is_basic:
             return len(families) > 1 and not families.isdisjoint(("numbers", "booleans"))

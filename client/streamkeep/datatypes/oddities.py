@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from functools import reduce
 from typing import Any, NamedTuple
 
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
@@ -19,7 +20,7 @@ from streamkeep.datatypes.declarations import (
     map_type,
     struct_type,
 )
-from streamkeep.datatypes.inference import FieldPath, Shape
+from streamkeep.datatypes.inference import FieldPath, Shape, type_of
 from streamkeep.datatypes.values import excerpt
 
 
@@ -61,6 +62,12 @@ class Diagnosis:
         if depth >= MAX_DEPTH:
             self.oddities.append(Oddity(values[0][0], path[:1], f"more than {MAX_DEPTH} levels of nesting"))
             return JSON
+        if shape.expected == JSON:
+            position, text = next((each for each in values if isinstance(each[1], str)), (None, ""))
+            if position is None:
+                return JSON
+            self.oddities.append(Oddity(position, path, f"the string {excerpt(text)}"))
+            return TEXT
         family, usual, odd = _split(shape, values)
         if odd:
             position, value = odd[0]
@@ -144,10 +151,40 @@ def declarable(column_type: ColumnType) -> ColumnType:
     return column_type._replace(children=tuple(map(declarable, column_type.children)))
 
 
+def widened(column_type: ColumnType, value: Any, *, is_part: bool = False) -> ColumnType:
+    """Return a type of the same kind that also holds `value`, or else `column_type` itself."""
+    kind = column_type.kind
+    if kind == "struct" and isinstance(value, dict):
+        members = column_type.members
+        wider = members | {name: NULL for name in value if name not in members}
+        members = wider if Shape().are_member_names(wider) else members
+        return struct_type({name: widened(it, value.get(name), is_part=True) for name, it in members.items()})
+    if kind in ("list", "map") and isinstance(value, list if kind == "list" else dict):
+        *key, item = column_type.children
+        items = value.values() if isinstance(value, dict) else value
+        item = reduce(lambda wider, each: widened(wider, each, is_part=True), items, item)
+        return column_type._replace(children=(*key, item))
+    if value is None or column_type.children:
+        return column_type
+    own = type_of(value)
+    if (
+        kind == "null"
+        or own.kind == f"{kind}_ns"
+        or (kind == "integer" and own.kind in ("double", "decimal"))
+    ):
+        return own
+    is_scalar = kind in ("integer", "double", "decimal", "boolean")
+    return TEXT if is_part and is_scalar and not _fit([value], column_type) else column_type
+
+
 def all_fit(values: Located, declared: ColumnType) -> bool:
+    return _fit((value for _, value in values), declared)
+
+
+def _fit(values: Iterable[Any], declared: ColumnType) -> bool:
     convert = Conversion("declared").to(declared)
     try:
-        for _, value in values:
+        for value in values:
             convert(value)
     except (*CONVERSION_ERRORS, RecursionError):
         return False

@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 from streamkeep.datatypes.times import EPOCH, MILLISECOND
 
+SHORT_OFFSETS = 20_000
+"""Up to this many offsets, of all partitions together, are examined in full."""
 END_OFFSETS = 500
 """How many offsets are examined right after the bound, and at the partition's end."""
 PROBE_OFFSETS = 32
@@ -44,10 +46,13 @@ class LateSearch:
     Read the offsets that `next_window` returns, or only the first if records are large, and `add` their
     records, until it returns none. The work is bounded, so late records among many others can be missed.
     Where time goes back between two places, the search bisects towards the step, because a backfill starts
-    there with its earliest records.
+    there with its earliest records. `partitions` is the number of searches that share the work.
     """
 
-    def __init__(self, rest: range, until_ms: int) -> None:
+    def __init__(self, rest: range, until_ms: int, partitions: int = 1) -> None:
+        sampled = 2 * END_OFFSETS + SPREAD_PROBES * PROBE_OFFSETS
+        self.is_short = len(rest) <= max(sampled, SHORT_OFFSETS // partitions)
+        """Whether the first window is all of `rest`."""
         self.found: Stray | None = None
         self._until_ms = until_ms
         self._seen: list[tuple[int, int]] = []
@@ -67,8 +72,9 @@ class LateSearch:
             insort(self._seen, (offsets[-1], timestamps_ms[-1]))
 
     def _plan(self, rest: range) -> Iterator[range]:
-        is_short = len(rest) <= 2 * END_OFFSETS + SPREAD_PROBES * PROBE_OFFSETS
-        yield from [rest] if is_short else [rest[:END_OFFSETS], rest[-END_OFFSETS:]]
+        yield rest if self.is_short else rest[:END_OFFSETS]
+        if rest and not self._is_examined((end := rest[-END_OFFSETS:])[0]):
+            yield end
         starts = [int(len(rest) * ((0.5 + each * _GOLDEN_RATIO) % 1)) for each in range(SPREAD_PROBES)]
         for start in (-2, *starts):  # The very last offset may be a transaction's marker.
             if not all(map(self._is_examined, window := rest[start:][:PROBE_OFFSETS])):

@@ -275,11 +275,9 @@ class Sample:
         for column, field in columns.fields.items():
             if field.origin == "declared":
                 continue
-            notices = list(fallbacks.of_type(field.name, self._values.members[field.name]))
+            notices, parts = fallbacks.of_type(field.name, self._values.members[field.name])
             # This warning makes the one about comparing the same text needless, but hints depend on that.
-            others = tuple(
-                it for it in field.lookalikes if not notices or field.hint or it.name != field.name
-            )
+            others = tuple(it for it in field.lookalikes if field.hint or it.name not in parts)
             notices += [respelled[field.name]] if field.name in respelled else []
             fields[column] = replace(field, fallbacks=tuple(notices), lookalikes=others)
         if key.origin != "declared":

@@ -25,12 +25,13 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.arrow_values import arrow_array
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
 from streamkeep.datatypes.declarations import JSON, MAX_DECIMAL_DIGITS, NULL, TEXT, ColumnType, decimal_type
-from streamkeep.datatypes.inference import type_of
+from streamkeep.datatypes.inference import Shape, type_of
+from streamkeep.datatypes.oddities import all_fit, declarable, widened
 from streamkeep.datatypes.values import decode_leniently, excerpt
 from streamkeep.tables.columns import BINARY, RECORD_TYPE, Columns, Field, Sample
 from streamkeep.tables.formats import Formats, Types, as_bytes
 from streamkeep.tables.frame_losses import RoundedIntegers
-from streamkeep.tables.notices import MAX_NAMED, Notice, missed_notice
+from streamkeep.tables.notices import MAX_NAMED, Notice, completion_notice, missed_notice
 from streamkeep.tables.unsampled import FallbackWatch, position_of
 from streamkeep_common.client_log import get_logger
 
@@ -51,6 +52,7 @@ _ISO_TYPES = ("date", "timestamp", "local_timestamp")
 """The types whose usual text Arrow parses, much faster than Python and as strictly."""
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
 _UNSUPPORTED_IN_STRUCTS = re.compile(r'["\\\x00-\x1f]')
+_ZONE = re.compile(r":.*[-+Zz]")
 _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticError)
 _MAX_DEFERRED_ERRORS = 50_000
 
@@ -67,6 +69,7 @@ class ColumnError(ValueError):
     offset: int
     field: str
     problem: str
+    _remedy: Notice | None = None
 
     def __init__(  # noqa: PLR0917 - exceptions are copied by their positional arguments
         self, topic: str, partition: int, offset: int, field: str, reason: str, fitting_type: str = "text"
@@ -86,6 +89,11 @@ class ColumnError(ValueError):
             f"columns={ {self.field: self.fitting_type} } to keep such values, or " if self.field else ""
         )
         return f'{self.problem}. Pass {declare}on_error="null" to read them as null.'
+
+
+def remedy_of(error: ColumnError) -> Notice:
+    """Return the error's problem, with a declaration that keeps the kind of its column."""
+    return error._remedy or Notice(error.problem)
 
 
 class Decoder:
@@ -123,14 +131,16 @@ class Decoder:
         )
         fast = msgspec.json.Decoder(self._row, float_hook=Decimal)
         self._parse_fast: Callable[[bytes], Any] = fast.decode if has_fast_path else self._parse
-        self._errors: dict[int, tuple[str, str, str]] = {}
+        self._errors: dict[int, tuple[str, str, str, Any]] = {}
         """The rows of the current batches that do not fit their columns. Each maps to the field's name, the
-        reason, and a column type that would hold the value.
+        reason, a column type that would hold the value, and the value.
         """
         self._missed: dict[str, str] = {}
         """The first fields that had no column, each with a type for it, and the paths of missed members."""
         self._incomplete: dict[str, str] = {}
         """The declarations that would read the fields whose members were missed."""
+        self._completed = {field.name: field.notice for field in self._fields.values() if field.notice}
+        """The warnings for the fields whose type adds something to their times."""
         self._topic, self._skips_replaced = "", skips_replaced
         self._deferred: dict[tuple[int, bytes | None], ColumnError] = {}
         """The errors of the records that are the latest so far, by partition and key."""
@@ -141,12 +151,13 @@ class Decoder:
         self._errors, self._topic = {}, batches[0].topic if batches else self._topic
         values = list(chain.from_iterable(batch.values for batch in batches))
         rows = self._rows(values) if self._fields or self._is_whole else []
-        arrays = []
+        arrays, of_fields = [], []
         for column in self._schema:
             if field := self._fields.get(column.name):
                 cells = list(map(attrgetter(self._attributes[field.name]), rows))
                 arrays.append(self._array(field, cells))
-                self._watch.add(field, batches, values, cells, arrays[-1])
+                of_fields.append((field, arrays[-1]))
+                self._watch.add_values(field, batches, cells, arrays[-1])
             elif column.name == "_key":
                 arrays.append(self._key_array(keys_of(batches)))
             elif column.name == "_value":
@@ -157,6 +168,7 @@ class Decoder:
             else:
                 items = chain.from_iterable(map(_METADATA[column.name], batches))
                 arrays.append(pa.array(list(items), column.type))
+        self._watch.add_records(batches, values, of_fields)
         if self._skips_replaced and self._on_error == "raise":
             self._defer_errors(batches)
         elif self._errors:
@@ -170,8 +182,7 @@ class Decoder:
 
     def notices(self) -> list[Notice]:
         """Return the warnings about the rows so far, such as values read as null and fields left out."""
-        notices = [field.notice for field in self._fields.values() if field.notice]
-        notices += self._watch.notices()
+        notices = [*self._completed.values(), *self._watch.notices()]
         if self.records_nulled and self.first_error:
             notices.append(
                 Notice(
@@ -217,9 +228,22 @@ class Decoder:
                 return pa.array(values, field.arrow_type)
             if kind in _ISO_TYPES and python_types <= _NATIVE_TYPES["text"]:
                 return pa.array(values, pa.string()).cast(field.arrow_type)
+        self._note_missing_zone(field, values)
         conversion = Conversion(field.origin, on_unknown=partial(self._note_missed_member, field.name))
         converted = self._each(values, conversion.to(field.type, field.name), field.name, field.type)
         return arrow_array(converted, field.type, in_table=True)
+
+    def _note_missing_zone(self, field: Field, values: list[Any]) -> None:
+        """Arrow refuses a time that lacks the zone of the others, so only the slow path meets one."""
+        if (
+            field.type.kind == "timestamp"
+            and field.origin == "inferred"
+            and field.name not in self._completed
+        ):
+            shape = Shape(depth=1)
+            shape.add(each for each in values if isinstance(each, str) and not _ZONE.search(each))
+            if notice := completion_notice(field.name, shape, field.type):
+                self._completed[field.name] = notice
 
     def _key_array(self, keys: list[bytes | None]) -> pa.Array:
         key_type = self._key.type
@@ -258,7 +282,7 @@ class Decoder:
             except (*CONVERSION_ERRORS, RecursionError) as error:
                 if len(converted) not in self._errors:
                     reason = _reason(field, value, wanted, error)
-                    self._errors[len(converted)] = field, reason, str(self._replacement(wanted, value))
+                    self._errors[len(converted)] = field, reason, str(self._replacement(wanted, value)), value
                 converted.append(None)
         return converted
 
@@ -297,7 +321,12 @@ class Decoder:
             self.finish()
 
     def _error(self, batches: Sequence[Batch], row: int) -> ColumnError:
-        return ColumnError(*position_of(batches, row), *self._errors[row])
+        name, reason, fitting_type, value = self._errors[row]
+        error = ColumnError(*(position := position_of(batches, row)), name, reason, fitting_type)
+        if field := next((it for it in self._fields.values() if it.name == name), None):
+            wider = declarable(widened(field.type, value))
+            error._remedy = Notice(error.problem, {name: str(wider)}, not all_fit([(position, value)], wider))
+        return error
 
     def _report(self, batches: Sequence[Batch]) -> None:
         error = self._error(batches, min(self._errors))

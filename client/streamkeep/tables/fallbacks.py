@@ -33,25 +33,29 @@ class Fallbacks:
     def __init__(self, batches: Sequence[ConsumedBatch], formats: Formats) -> None:
         self._batches, self._formats = batches, formats
 
-    def of_type(self, name: str, shape: Shape) -> Iterator[Notice]:
-        """Yield a warning if odd values have made a field, or a part of it, text."""
+    def of_type(self, name: str, shape: Shape) -> tuple[list[Notice], set[str]]:
+        """Return a warning if odd values have made a field, or a part of it, text, and the names of the
+        field and the members that it is about.
+        """
         if not shape.may_have_oddities():
-            return
+            return [], set()
         values = members_of(self._objects, name)
         diagnosis = Diagnosis(name, shape, values)
-        if not self._formats.is_basic or diagnosis.natural_type.kind in _BASIC_KINDS:
-            yield from _type_notices(name, shape, values, diagnosis)
+        if self._formats.is_basic and diagnosis.natural_type.kind not in _BASIC_KINDS:
+            return [], set()
+        notices = list(_type_notices(name, shape, values, diagnosis))
+        return notices, {name, diagnosis.oddities[0].path[-1]} if notices else set()
 
     def of_names(self, columns: Mapping[str, str]) -> dict[str, Notice]:
         """Return a warning for each field that records spell in several ways. `columns` has the column of
-        each field. Names that always appear together are different fields.
+        each field. Names that always appear together, and can both have a value, are different fields.
         """
         spellings = defaultdict(list)
         for name in columns:
             spellings[name.lower()].append(name)
         notices: dict[str, Notice] = {}
         for first, *others in (names for names in spellings.values() if len(names) > 1):
-            found = ((at, it) for at, row in self._objects if first not in row for it in others if it in row)
+            found = (each for other in others for each in self._in_place_of(first, other))
             if respelled := next(found, None):
                 listed = ", ".join(excerpt(columns[each]) for each in (first, *others))
                 notice = Notice(
@@ -61,6 +65,11 @@ class Fallbacks:
                 )
                 notices |= dict.fromkeys((first, *others), notice)
         return notices
+
+    def _in_place_of(self, first: str, other: str) -> Iterator[tuple[Position, str]]:
+        rows = [(at, row) for at, row in self._objects if row.get(other) is not None]
+        are_distinct = any(row.get(first) is not None for _, row in rows)
+        return ((at, other) for at, row in rows if first not in row or not are_distinct)
 
     def of_binary_values(self) -> Iterator[Notice]:
         """Yield a warning unless `_value`, which was inferred as binary, is binary by nature."""

@@ -51,7 +51,7 @@ class CutOff:
     def __init__(self, times: TimeRange, rest: Ranges, *, is_compacted: bool) -> None:
         self.records_sampled = 0
         self._times, self._is_compacted = times, is_compacted
-        self._searches = {at: LateSearch(it, times.until_ms or 0) for at, it in rest.items() if it}
+        self._searches = {at: LateSearch(it, times.until_ms or 0, len(rest)) for at, it in rest.items() if it}
         self._failure: StreamkeepError | None = None
 
     def search(self, client: Client, reader: RangeReader) -> None:

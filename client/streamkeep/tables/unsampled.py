@@ -1,12 +1,14 @@
 """Collects the fallbacks of the columns of one read, including those that the sample could not show. No I/O.
 
-Only a limited number of records is examined, so that a read of a clean topic does not become slower.
+Few records are parsed again for this, so that a read of a clean topic stays fast.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from functools import reduce
+from itertools import compress
 from typing import Any
 
 import pyarrow as pa
@@ -25,16 +27,19 @@ from streamkeep.datatypes.oddities import (
     members_of,
     shape_of,
 )
-from streamkeep.datatypes.values import excerpt
+from streamkeep.datatypes.values import encode, excerpt
 from streamkeep.tables.columns import Columns, Field
 from streamkeep.tables.fallbacks import respelling, text_effect
 from streamkeep.tables.formats import Formats
 from streamkeep.tables.notices import Notice
 
 _EXAMINED_VALUES = 200
-_EXAMINED_NULLS = 1_000
-_NULL_STRIDE = 512
+_JOINED_ROWS = 256
+"""So few that their bytes stay in the processor's cache while they are searched."""
+_PREFIX_BYTES = 5
+_MAX_PREFIXES = 1_000
 
+_Arrays = Sequence[tuple[Field, pa.Array]]
 _Part = tuple[int, ...]
 """The indexes of the children that lead from a column's type to a part of it."""
 
@@ -50,28 +55,29 @@ class FallbackWatch:
         self._late = (
             {}
             if columns.formats.is_basic
-            else {it.name: _LateValues(it) for it in self._read if it.type.contains("null")}
+            else {
+                it.name: _LateValues(it)
+                for it in self._read
+                if it.origin != "declared" and it.type.contains("null")
+            }
         )
         self._spellings = _LateSpellings({it.name for it in columns.fields.values()}, columns.formats)
         self._is_whole = is_whole
 
-    def add(
-        self,
-        field: Field,
-        batches: Sequence[ConsumedBatch],
-        records: list[bytes | None],
-        values: list[Any],
-        array: pa.Array,
+    def add_values(
+        self, field: Field, batches: Sequence[ConsumedBatch], values: list[Any], array: pa.Array
     ) -> None:
-        """`records` has the whole value of each record in `batches`, `values` has its field, and `array` is
-        the column made of those.
-        """
-        if field.origin == "declared":
-            return
+        """`values` has a field of each record in `batches`, and `array` is the column made of those."""
         if late := self._late.get(field.name):
             late.add(batches, values, array)
-        if array.null_count and not self._is_whole:
-            self._spellings.add(field, batches, records, array)
+
+    def add_records(
+        self, batches: Sequence[ConsumedBatch], records: list[bytes | None], arrays: _Arrays
+    ) -> None:
+        """`records` has the value of each record in `batches`, and `arrays` the columns read of them."""
+        if not self._is_whole:
+            arrays = [(it, array) for it, array in arrays if array.null_count and it.origin != "declared"]
+            self._spellings.add(batches, records, arrays)
 
     def notices(self) -> list[Notice]:
         sampled = {each.problem: each for field in self._read for each in field.fallbacks}
@@ -109,38 +115,62 @@ class _LateValues:
 
 
 class _LateSpellings:
-    """Looks for another spelling of a field in the records in which it is null: in the first ones of a read,
-    and then at intervals. `known` are the names of the fields that have columns.
+    """Looks for another spelling of a field in the records in which it is null. `known` are the names of the
+    fields that have columns.
+
+    Parsing those records again would be slow, so their bytes are searched first. Binary formats have their
+    names in a schema, so one record of each schema id is parsed.
     """
 
     def __init__(self, known: Collection[str], formats: Formats) -> None:
         self.notices: dict[str, Notice] = {}
         self._known, self._formats = known, formats
-        self._examined = 0
+        self._prefixes: set[bytes] = set()
 
-    def add(
-        self, field: Field, batches: Sequence[ConsumedBatch], records: list[bytes | None], array: pa.Array
-    ) -> None:
-        if field.name in self.notices:
+    def add(self, batches: Sequence[ConsumedBatch], records: list[bytes | None], arrays: _Arrays) -> None:
+        nulls = {it.name: array.is_null() for it, array in arrays if it.name not in self.notices}
+        if not nulls:
             return
-        nulls, index = pc.indices_nonzero(array.is_null()), 0
-        while index < len(nulls):
-            row = nulls[index].as_py()
-            if spelling := self._other_spelling(field.name, records[row]):
-                problem = respelling(field.name, position_of(batches, row), spelling)
-                self.notices[field.name] = Notice(
-                    f"{problem}; the sample missed that spelling, so its values are left out",
-                    {spelling: str(declarable(field.type))},
-                )
-                return
-            self._examined += 1
-            index += 1 if self._examined < _EXAMINED_NULLS else _NULL_STRIDE
+        flags = reduce(pc.or_, nulls.values()).cast(pa.uint8())
+        mask = flags.buffers()[1].to_pybytes()[flags.offset :][: len(flags)]  # Much faster than a list.
+        for row in sorted({*_with_other_case(nulls, records, mask), *self._of_new_schemas(records, mask)}):
+            names = self._unknown_names(records[row])
+            for field, _ in arrays:
+                spelling = names.get(field.name.lower())
+                if spelling and field.name not in self.notices and nulls[field.name][row].as_py():
+                    problem = respelling(field.name, position_of(batches, row), spelling)
+                    self.notices[field.name] = Notice(
+                        f"{problem}; the sample missed that spelling, so its values are left out",
+                        {spelling: str(declarable(field.type))},
+                    )
 
-    def _other_spelling(self, name: str, record: bytes | None) -> str | None:
+    def _of_new_schemas(self, records: list[bytes | None], mask: bytes) -> Iterator[int]:
+        for row in compress(range(len(mask)), mask) if self._formats.values else ():
+            prefix = (records[row] or b"")[:_PREFIX_BYTES]
+            if prefix not in self._prefixes and len(self._prefixes) < _MAX_PREFIXES:
+                self._prefixes.add(prefix)
+                yield row
+
+    def _unknown_names(self, record: bytes | None) -> dict[str, str]:
         with suppress(*CONVERSION_ERRORS):  # The read reports what cannot be decoded.
             names = self._formats.fields(record)[1].keys() - self._known if record else ()
-            return min((each for each in names if each.lower() == name.lower()), default=None)
-        return None
+            return {each.lower(): each for each in names}
+        return {}
+
+
+def _with_other_case(names: Collection[str], records: list[bytes | None], mask: bytes) -> Iterator[int]:
+    """Yield those rows of `mask` whose JSON has one of the names with ASCII letters in another case."""
+    spellings = [(each, each.lower()) for each in map(encode, names)]
+    for start in range(0, len(mask), _JOINED_ROWS):
+        part = slice(start, start + _JOINED_ROWS)
+        if _has_other_case(b"".join(filter(None, compress(records[part], mask[part]))), spellings):
+            rows = compress(range(len(mask))[part], mask[part])
+            yield from (row for row in rows if _has_other_case(records[row] or b"", spellings))
+
+
+def _has_other_case(data: bytes, spellings: list[tuple[bytes, bytes]]) -> bool:
+    folded = data.lower()
+    return any((count := folded.count(lower)) and count > data.count(exact) for exact, lower in spellings)
 
 
 def position_of(batches: Sequence[ConsumedBatch], row: int) -> Position:

@@ -37,7 +37,11 @@ def advised(warning):
     ("usual", "odd", "at", "expression", "answer"),
     [
         ([{"sku": 1}], [{"sku": "1-B"}], 7, "sum(len(a))", "1100"),
-        ([{"sku": 1}], [{"sku": "1-B"}], 550, "sum(len(a))", "1099"),
+        ([{"sku": 1}], [{"sku": "1-B"}], 550, "sum(len(a))", "1100"),
+        ([{"price": 1}], [{"price": 1.5, "note": "new"}], 550, "sum(len(a))", "1100"),
+        ([{"sku": 1}], "none", 550, "sum(len(a))", "1099"),
+        (MORNING, "2024-03-25T08:00:00.000000001Z", 550, "count(a)", "1100"),
+        ({"t": MORNING}, {"t": ""}, 7, "count_if(a.t < '2024-03-25 12:00')", "1099"),
         ([1, 2], "none", 0, "sum(len(a))", "2198"),
         ([{"id": 1}], [{"ID": 1}], 7, "sum(len(a))", "1100"),
         ([{"id": 1}], [dict.fromkeys(map(str, range(300)), 1)], 7, "sum(len(a))", "1100"),
@@ -69,6 +73,26 @@ def test_strings_in_a_map_of_unions_match_after_the_advice(registry, session_of)
     run(query := "select a['plan'] = 'gold' from TOPIC")
     session, run = session_of(values, **advised(*session.warnings()))
     assert run(query) == [("true",)] and not session.warnings()
+
+
+def test_strings_among_free_form_values_are_named(caplog):
+    def read(value, declared):
+        headers = {0: [("streamkeep.types", declared)]}
+        to_arrow(batch(*encoded([{"a": value}]), headers=headers), types="full")
+        return caplog.text
+
+    assert not read({"plan": {"name": "gold"}, "seats": 1}, b"a=map<text, json>")
+    assert not read("gold", b"a=json")
+    assert "map<text, text>" in read({"seats": 1, "plan": "gold"}, b"a=map<text, json>")
+
+
+@pytest.mark.parametrize("odd", ["2024-03-25T08:00:00", "2024-03-25"])
+@pytest.mark.parametrize("at", [7, 550])
+def test_a_time_without_the_zone_of_the_others_is_named(session_of, odd, at):
+    session, run = session_of(drifting(MORNING, odd, at))
+    run("select max(a) from TOPIC")
+    (warning,) = session.warnings()
+    assert "adds the time zone UTC" in warning
 
 
 def test_a_key_without_the_schema_of_the_others_is_named(registry, session_of):
@@ -103,8 +127,30 @@ def test_another_spelling_of_a_field_is_named(session_of, at):
     assert f"offset {at}" in warning and "'userID'" in warning
 
 
+@pytest.mark.parametrize("usual", [{}, {"userId": None}, {"kind": "UserID", "by": {"USERID": 1}}])
+def test_one_other_spelling_of_an_optional_field_is_found_among_many_nulls(session_of, usual):
+    values = [{"userId": 7, "n": 1}, *[usual] * 3_000]
+    session, run = session_of(encoded(values))
+    assert run(query := "select count(userId) from TOPIC") and not session.warnings()
+    values[2_222] = {"userID": 7}
+    session, run = session_of(encoded(values))
+    assert run(query) and "offset 2222" in session.warnings()[0]
+
+
+def test_another_spelling_in_an_unsampled_schema_is_found(registry, session_of):
+    values = [avro(registry, record(userId=["null", "long"], n="long"), {"userId": None, "n": 1})] * 3_000
+    values[2_222] = avro(registry, {**record(userID="long"), "name": "Other"}, {"userID": 7})
+    session, run = session_of(values)
+    assert run("select count(userId) from TOPIC") and "offset 2222" in session.warnings()[0]
+
+
+def test_a_spelling_that_leaves_the_old_one_null_is_named(session_of):
+    session, run = session_of(encoded([{"userId": 7}, {"userId": None, "userID": 7}]))
+    assert run("select count(userId) from TOPIC") and "offset 1" in session.warnings()[0]
+
+
 def test_two_fields_that_differ_in_case_warn_only_a_query_that_gets_the_wrong_one(session_of):
-    session, run = session_of([b'{"e": "trade", "E": 5}'])
+    session, run = session_of([b'{"e": "trade", "E": 5}', b'{"e": null, "E": 6}'])
     assert run("select e, E_1, * from TOPIC") and not session.warnings()
     run('select "E" from TOPIC')
     assert "'E_1'" in session.warnings()[0]

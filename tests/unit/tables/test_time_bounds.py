@@ -14,7 +14,7 @@ def searched(rest, until_ms, time_of, most=None):
         assert window[0] in rest and window[-1] in rest
         search.add(window, list(map(time_of, window)))
         read += len(window)
-    assert read < 3_000
+    assert read < 3_000 or search.is_short
     return search.found
 
 
@@ -24,8 +24,8 @@ def test_ordered_timestamps_have_no_late_record(count):
 
 
 def test_one_late_record_is_found_anywhere_in_a_short_partition():
-    for late in range(1, 1_300, 13):
-        assert searched(range(1_300), 5, lambda offset, late=late: 4 if offset == late else 5) == (late, 4)
+    for late in range(1, 20_000, 1_013):
+        assert searched(range(20_000), 5, lambda offset, late=late: 4 if offset == late else 5) == (late, 4)
 
 
 @pytest.mark.parametrize("count", [240, 10**6])
