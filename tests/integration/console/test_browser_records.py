@@ -134,7 +134,6 @@ def test_reading_forward_from_a_time_shows_every_record_once(open_as, orders):
         expect_orders(page, range(start, start + 50))
         follow(page, "Newer")
     expect_orders(page, range(114, 130))
-    page.get_by_role("button", name="More").click()
     search(page, "Until", "17:00")
     expect_orders(page, [14, 15, 16])
     expect(page.locator("main .warn")).to_have_count(0)
@@ -209,6 +208,27 @@ def test_an_edited_record_keeps_its_key_headers_partition_and_schema(
     assert stored(cluster, topic, 2) == [(key, encode({"n": n}), headers) for n in (1, 2)]
     submit(page, "Produce", "Send", value='{"n": 4}')
     expect(page.locator("main")).to_contain_text("Its schema is Avro Refunded")
+
+
+def test_an_edit_that_breaks_a_records_json_is_refused(open_as, cluster, producer, topic):
+    producer.send_and_wait(topic, b'{"n": 1}', partition=0)
+    for value, said in {'{"n": 2': "no longer JSON", '{"n": 2}': "Sent a record"}.items():
+        page = open_as("admin", f"/topics/{topic}/record?partition=0&offset=0")
+        submit(page, "Edit and resend", "Send", value=value)
+        expect(page.locator("main")).to_contain_text(said)
+    assert [value for _, value, _ in stored(cluster, topic, 0)] == [b'{"n": 1}', b'{"n": 2}']
+
+
+def test_a_range_is_not_called_complete_if_later_records_were_only_sampled(open_as, producer, topic):
+    times_ms = [MARCH_1_MS] + [MARCH_1_MS + 48 * HOUR_MS] * 8_000
+    times_ms[777] = MARCH_1_MS
+    producer.send_many(topic, [b"sale"] * len(times_ms), timestamps_ms=times_ms, partition=0).result()
+    page = open_as("reader", f"/topics/{topic}?until=2024-03-02")
+    page.get_by_role("button", name="Export CSV").click()
+    expect(page.locator("#export")).to_contain_text("may be missing")
+    expect(page.locator("main .warn")).to_have_count(0)
+    follow(page, "search by timestamp")
+    expect(page.locator("#progress")).to_have_text("Search complete: 2 found in 8,001 records.")
 
 
 def test_a_tombstone_goes_to_the_partition_of_its_record(open_as, cluster, producer, topic):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing
 
+import msgspec
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.codecs import AUTO, parsed
@@ -12,6 +13,7 @@ from streamctl.console.listing import Shown, topic_url, url
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.drafts import Draft, draft_of, headers_text, parse_headers
 from streamctl.console.records.encoding import encoded, encoded_like
+from streamctl.console.records.fields import document_of
 from streamctl.console.records.parameters import chosen_formats, format_of
 from streamctl.console.records.reading import batches_in, consumer_of
 from streamctl.console.records.text import formats_of, formatted, key_text, whole_text
@@ -182,9 +184,18 @@ async def _edited(visit: Visit, part: str, stored: bytes | None, original: Draft
         return stored
     if part == "key" and not text:
         return None
-    return (
-        await encoded_like(visit, stored, part=part, text=text) if form == AUTO else parsed(text, form, part)
-    )
+    if form == AUTO:
+        return await encoded_like(visit, stored, part=part, text=text)
+    if form == "text" and isinstance(document_of(stored), dict | list):
+        try:
+            msgspec.json.decode(text, type=msgspec.Raw)
+        except msgspec.DecodeError as error:
+            raise CommandError(
+                f"nothing was sent, because the {part} is no longer JSON ({error}); correct it, or use "
+                "Produce to send it as it is",
+                ExitCode.USAGE,
+            ) from None
+    return parsed(text, form, part)
 
 
 def _typed(visit: Visit, name: str) -> str:

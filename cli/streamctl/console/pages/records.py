@@ -124,6 +124,7 @@ async def export(visit: Visit) -> Response:
         "count": found.exported,
         "notes": notes,
         "doubts": found.doubts,
+        "is_unproven": bool(found.unproven_condition),
     }
     return HTMLResponse(visit.render("parts/export.html", **values))
 

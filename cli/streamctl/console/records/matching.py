@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from streamctl.cluster import Cluster
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.field_filter import FieldCondition
-from streamctl.console.records.fields import FieldNames, cells
+from streamctl.console.records.fields import NOT_JSON, FieldNames, cells, document_of
 from streamctl.console.records.query import Query, Row
 from streamctl.console.records.text import key_text, pattern_of, preview
 from streamctl.errors import CommandError, ExitCode
@@ -68,16 +68,20 @@ class RecordFilter:
 
 
 def _with_key(text: str, stored: _Keys, shown: _Keys, indexes: Sequence[int]) -> Sequence[int]:
-    """Keep the records whose whole key is shown as `text`. A string with a schema needs no quotes."""
+    """Keep the records whose whole key is shown as `text`. With a schema, a string needs no quotes, and the
+    spaces in JSON and the order of its fields do not matter.
+    """
     if stored is None or shown is None:
         return []
     plain, quoted = text.encode(), json.dumps(text, ensure_ascii=False).encode()
+    fields = document_of(plain) if text.startswith("{") else NOT_JSON
     may_be_escaped = "\\" in text or text.startswith(("{", "[", '"'))
     return [
         each
         for each in indexes
         if (key := shown[each]) == plain
         or (key == quoted and key != stored[each])
+        or (fields is not NOT_JSON and key != stored[each] and document_of(key) == fields)
         or (may_be_escaped and text in (key_text(key), preview(key)))
     ]
 

@@ -86,5 +86,7 @@ class Found(Struct):
     """The reasons why the query may not mean what the user wants, such as a field that no record has."""
     exact_condition: str = ""
     """The filter to use instead of the range's times, if timestamps are out of order."""
+    unproven_condition: str = ""
+    """That filter, if no disorder was found, but the records after the range were only sampled."""
     fields: list[str] = []
     """Paths that could be shown as columns."""

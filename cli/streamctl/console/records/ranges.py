@@ -19,6 +19,8 @@ from streamkeep import ConsumedBatch, StreamkeepError, TopicPartition
 from streamkeep.datatypes.time_bounds import LateSearch, Stray, exact_condition, first_before, time_text
 
 _ORDER_CHECK_S = 5.0
+_ORDER_CHECK_BYTES = 8 << 20
+"""The most that is read of one window of all partitions together, apart from a batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,13 +51,14 @@ class Bounds:
 
 @dataclass(slots=True)
 class Plan:
-    """The offsets to read in each partition. The last three fields are those of `Found`."""
+    """The offsets to read in each partition. The last four fields are those of `Found`."""
 
     bounds: Bounds
     spans: dict[int, range] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
     exact_condition: str = ""
+    unproven_condition: str = ""
 
     def check_order(self, batch: ConsumedBatch) -> None:
         """Notice if the offsets include a record from before the range's start."""
@@ -94,9 +97,8 @@ async def plan_of(cluster: Cluster, query: Query) -> Plan:
         plan.doubts.append(f"the start of this range has been deleted in {_partitions_text(gone)}")
     if (until_ms := plan.bounds.until_ms) is not None:
         rests = {each: range(max(it.start, it.stop), spans[each].stop) for each, it in plan.spans.items()}
-        await _check_rest(
-            cluster, query.topic, plan, {each: LateSearch(it, until_ms) for each, it in rests.items()}
-        )
+        searches = {each: LateSearch(it, until_ms, len(rests)) for each, it in rests.items()}
+        await _check_rest(cluster, query.topic, plan, searches)
     if (before := query.before) is None:
         plan.notes += await withheld(cluster, plan.bounds.stops, ends)
     else:
@@ -153,18 +155,25 @@ async def _looked_up(
 
 async def _check_rest(cluster: Cluster, topic: str, plan: Plan, searches: Mapping[int, LateSearch]) -> None:
     """Add a note to the plan if records from before the range's end follow its offsets."""
+    is_whole = all(each.is_short for each in searches.values())
     try:
         async with consumer_of(cluster) as consumer, asyncio.timeout(_ORDER_CHECK_S):
             while windows := {each: window for each, it in searches.items() if (window := it.next_window())}:
+                room_bytes = _ORDER_CHECK_BYTES
                 async with aclosing(batches_in(consumer, topic, windows)) as batches:
                     async for batch in batches:
                         searches[batch.partition].add(batch.offsets, batch.timestamps_ms)
                         if stray := searches[batch.partition].found:
                             plan.notes.append(plan.disorder("may miss records", batch.partition, stray))
                             return
+                        if (room_bytes := room_bytes - sum(map(len, filter(None, batch.values)))) < 0:
+                            is_whole = False
+                            break
     except (TimeoutError, StreamkeepError) as error:
         reason = error.message if isinstance(error, StreamkeepError) else "it took too long"
         plan.doubts.append(f"the check for late records after this range was not finished: {reason}")
+    if not is_whole:
+        plan.unproven_condition = exact_condition(plan.bounds.since_ms, plan.bounds.until_ms)
 
 
 def _partitions_text(partitions: Sequence[int]) -> str:

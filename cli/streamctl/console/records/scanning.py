@@ -101,6 +101,7 @@ def _explained(found: Found, plan: Plan, wanted: RecordFilter) -> Found:
         notes=plan.notes + wanted.notes(),
         doubts=plan.doubts + wanted.doubts(is_done=found.is_done),
         exact_condition=plan.exact_condition,
+        unproven_condition=plan.unproven_condition,
         fields=wanted.names.paths,
     )
 

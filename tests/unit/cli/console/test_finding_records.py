@@ -13,6 +13,7 @@ from streamctl.console.codecs import TITLES, parsed
 from streamctl.console.records.drafts import draft_of, headers_text, parse_headers
 from streamctl.console.records.field_filter import FieldCondition
 from streamctl.console.records.fields import FieldNames, cells, columns_text, parse_columns
+from streamctl.console.records.matching import _with_key
 from streamctl.console.records.positions import parse_bounds, position_text
 from streamctl.escaping import escape_text
 from streamkeep.datatypes.time_bounds import exact_condition
@@ -167,3 +168,9 @@ def test_a_draft_passes_through_a_page_without_losing_a_byte(name, data, form):
     draft, headers = draft_of(data, data, form), [(name, data)] * 2
     assert parsed(escape_text(draft.text), draft.form, "value") == data
     assert parse_headers(escape_text(headers_text(headers))) == headers
+
+
+def test_a_key_with_a_schema_is_found_however_its_json_is_typed():
+    shown = [b'{"id":1,"shop":"a"}', b'{"id":12,"shop":"a"}', b'{"id":1,"shop":"a"}', None]
+    stored = [b"\0first", b"\0second", shown[2], None]
+    assert _with_key('{"shop": "a", "id": 1}', stored, shown, range(4)) == [0]
