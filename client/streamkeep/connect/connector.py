@@ -120,7 +120,7 @@ class BaseSink(Connector, ABC):
 
     def batching(self) -> Batching:
         """Return the limits on how much to buffer for one write. By default, records are written as they
-        arrive."""
+        arrive. This is called before each poll, so the limits can change."""
         return Batching()
 
 
