@@ -43,6 +43,24 @@ async def test_the_limit_holds_for_the_decompressed_size(gateway, topic, encodin
     assert await gateway.values(topic) == []
 
 
+async def test_a_gzip_body_may_have_a_member_for_each_record_and_no_more(gateway, topic):
+    body = gzip.compress(b"1\n") * MAX_HTTP_RECORDS
+    response = await post(gateway, topic, "batches?split=lines", body + gzip.compress(b""), "gzip")
+    assert (response.status_code, "members" in response.text) == (413, True)
+    response = await post(gateway, topic, "batches?split=lines", body, "gzip")
+    assert [each["offset"] for each in response.json()["positions"]] == list(range(MAX_HTTP_RECORDS))
+
+
+async def test_a_large_array_or_object_is_no_key_but_a_long_string_is(gateway, topic):
+    for route in ("records?key_field=id", "batches?split=lines&key_field=a&key_field=id"):
+        for key in ([1] * 1_000, {"a": [1] * 1_000}):
+            response = await post(gateway, topic, route, json.dumps({"a": 1, "id": key}).encode())
+            assert (response.status_code, "'id'" in response.json().get("message", "")) == (400, True)
+    for key in ([1], "k" * 5_000):
+        await post(gateway, topic, "records?key_field=id", json.dumps({"id": key}).encode())
+    assert [key for key, _ in await stored(gateway, topic)] == ["[1]", "k" * 5_000]
+
+
 @encodings
 async def test_a_body_that_cannot_be_decompressed_gets_415(gateway, topic, encoding):
     whole = COMPRESS[encoding](b"departure delayed")

@@ -22,6 +22,8 @@ Headers = Sequence[tuple[str, bytes]]
 _LINE_WITH_TEXT = re.compile(rb"[^ \t\r\n][^\n]*")
 _FIELDS = msgspec.json.Decoder(dict[str, Raw])
 _INVALID = (ValueError, msgspec.DecodeError, RecursionError)
+_MAX_NESTED_KEY_BYTES = 1_024
+"""A decoded array or object can take fifty times the memory of its text."""
 
 
 def whole_record(body: bytes, query: shapes.RecordQuery, headers: Headers) -> NewRecords:
@@ -86,10 +88,20 @@ def _key(value: bytes, query: shapes.RecordQuery) -> bytes | None:
     if not (names := query.key_field):
         return None if query.key is UNSET else query.key.encode()
     fields = _FIELDS.decode(json_text(value))
-    key = key_of(fields | {name: decode(bytes(fields[name])) for name in names if name in fields}, names)
+    key = key_of(fields | {name: _key_part(name, fields[name]) for name in names if name in fields}, names)
     if key is not None and len(names) == 1 and query.key_format == "registry":
         return bytes(fields[names[0]])  # A schema is applied to JSON, so a string keeps its quotes.
     return key
+
+
+def _key_part(name: str, field: Raw) -> object:
+    text = bytes(field)
+    if len(text) > _MAX_NESTED_KEY_BYTES and text.startswith((b"[", b"{")):
+        raise ValueError(
+            f"the key field {name!r} is an array or object of more than {_MAX_NESTED_KEY_BYTES} bytes; "
+            "name a smaller field in `key_field`"
+        )
+    return decode(text)
 
 
 def _records(
