@@ -8,9 +8,9 @@ anyway. Records from before `until` can also follow them, and `LateSearch` looks
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from streamkeep.datatypes.times import EPOCH, MILLISECOND
 
@@ -22,8 +22,12 @@ PROBE_OFFSETS = 32
 SPREAD_PROBES = 11
 """How many places between those are examined."""
 MAX_BISECTIONS = 40
+THOROUGH_PARTITIONS = 4
+"""How many partitions are examined between their ends too. Every place costs the fetch of a whole batch."""
 _GOLDEN_RATIO = (1 + 5**0.5) / 2
 """Spaces the places unevenly. Even steps could meet each of several equal loads at the same timestamp."""
+
+_Partition = TypeVar("_Partition")
 
 
 class Stray(NamedTuple):
@@ -46,10 +50,11 @@ class LateSearch:
     Read the offsets that `next_window` returns, or only the first if records are large, and `add` their
     records, until it returns none. The work is bounded, so late records among many others can be missed.
     Where time goes back between two places, the search bisects towards the step, because a backfill starts
-    there with its earliest records. `partitions` is the number of searches that share the work.
+    there with its earliest records. `partitions` is the number of searches that share the work. Without
+    `is_thorough`, there are at most two windows: one after the bound, and one at the end.
     """
 
-    def __init__(self, rest: range, until_ms: int, partitions: int = 1) -> None:
+    def __init__(self, rest: range, until_ms: int, partitions: int = 1, *, is_thorough: bool = True) -> None:
         sampled = 2 * END_OFFSETS + SPREAD_PROBES * PROBE_OFFSETS
         self.is_short = len(rest) <= max(sampled, SHORT_OFFSETS // partitions)
         """Whether the first window is all of `rest`."""
@@ -58,7 +63,7 @@ class LateSearch:
         self._seen: list[tuple[int, int]] = []
         """The offset and the time of the first and the last record of each batch, in offset order."""
         self._examined: list[range] = []
-        self._windows = self._plan(rest)
+        self._windows = self._plan(rest, is_thorough=is_thorough)
 
     def next_window(self) -> range:
         self._examined.append(range(0) if self.found else next(self._windows, range(0)))
@@ -71,8 +76,12 @@ class LateSearch:
             insort(self._seen, (offsets[0], timestamps_ms[0]))
             insort(self._seen, (offsets[-1], timestamps_ms[-1]))
 
-    def _plan(self, rest: range) -> Iterator[range]:
+    def _plan(self, rest: range, *, is_thorough: bool) -> Iterator[range]:
         yield rest if self.is_short else rest[:END_OFFSETS]
+        if not is_thorough:
+            if not all(map(self._is_examined, end := rest[-PROBE_OFFSETS:])):
+                yield end
+            return
         if rest and not self._is_examined((end := rest[-END_OFFSETS:])[0]):
             yield end
         starts = [int(len(rest) * ((0.5 + each * _GOLDEN_RATIO) % 1)) for each in range(SPREAD_PROBES)]
@@ -96,6 +105,15 @@ class LateSearch:
             and not self._is_examined(gap[len(gap) // 2])
         }
         return max(steps, key=steps.__getitem__, default=range(0))
+
+
+def late_searches(rests: Mapping[_Partition, range], until_ms: int) -> dict[_Partition, LateSearch]:
+    """Return a search for each partition that has offsets after the bound. Only the longest are searched
+    thoroughly, since a backfill lengthens the partitions that it reaches.
+    """
+    cut = {at: rest for at, rest in rests.items() if rest}
+    longest = sorted(cut, key=lambda at: -len(cut[at]))[:THOROUGH_PARTITIONS]
+    return {at: LateSearch(rest, until_ms, len(cut), is_thorough=at in longest) for at, rest in cut.items()}
 
 
 def exact_condition(since_ms: int | None, until_ms: int | None) -> str:

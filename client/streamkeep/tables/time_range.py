@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from streamkeep.blocking import Client
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.datatypes.time_bounds import LateSearch, Stray, exact_condition, first_before, time_text
+from streamkeep.datatypes.time_bounds import Stray, exact_condition, first_before, late_searches, time_text
 from streamkeep.tables.notices import Notice
 from streamkeep.tables.scanning import SAMPLE_BYTES, RangeReader, Ranges, value_bytes
 from streamkeep.topic_partition import TopicPartition
@@ -51,7 +51,7 @@ class CutOff:
     def __init__(self, times: TimeRange, rest: Ranges, *, is_compacted: bool) -> None:
         self.records_sampled = 0
         self._times, self._is_compacted = times, is_compacted
-        self._searches = {at: LateSearch(it, times.until_ms or 0, len(rest)) for at, it in rest.items() if it}
+        self._searches = late_searches(rest, times.until_ms or 0)
         self._failure: StreamkeepError | None = None
 
     def search(self, client: Client, reader: RangeReader) -> None:

@@ -5,7 +5,7 @@ import random
 import duckdb
 import pytest
 
-from streamkeep.datatypes.time_bounds import LateSearch, exact_condition
+from streamkeep.datatypes.time_bounds import LateSearch, exact_condition, late_searches
 
 
 def searched(rest, until_ms, time_of, most=None):
@@ -49,3 +49,26 @@ def test_the_condition_selects_exactly_the_range_in_any_time_zone(since_ms, unti
         times = "select range as ms, make_timestamptz(range * 1000) as _timestamp from range(70000)"
         query = f"select min(ms), max(ms) + 1 from ({times}) where {exact_condition(since_ms, until_ms)}"
         assert database.sql(query).fetchall() == [(since_ms or 0, min(until_ms or 70_000, 70_000))]
+
+
+def searched_together(rests, until_ms, time_of):
+    """Return the partitions with a late record, and the number of windows, each of which costs a fetch."""
+    searches, windows = late_searches(rests, until_ms), 0
+    for partition, search in searches.items():
+        while window := search.next_window()[:100]:
+            search.add(window, [time_of(partition, offset) for offset in window])
+            windows += 1
+    return {partition for partition, search in searches.items() if search.found}, windows
+
+
+@pytest.mark.parametrize("count", [1_000, 10**6])
+def test_many_partitions_cost_about_two_fetches_each(count):
+    found, windows = searched_together(dict.fromkeys(range(200), range(count)), 0, lambda _, offset: offset)
+    assert not found and windows < 2.5 * 200
+
+
+def test_among_many_partitions_each_has_its_ends_checked_and_the_longest_its_middle():
+    rests = dict.fromkeys(range(200), range(10**5)) | {150: range(2 * 10**5)}
+    late = {70: [3], 90: [10**5 - 2], 150: range(50_000, 150_000)}
+    found, _ = searched_together(rests, 1, lambda at, offset: int(offset not in late.get(at, ())))
+    assert found == set(late)

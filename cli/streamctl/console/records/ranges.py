@@ -16,7 +16,14 @@ from streamctl.selection.offset_grammar import Kind, Position, parse_offsets
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets, known_offsets
 from streamctl.text import counted, id_list
 from streamkeep import ConsumedBatch, StreamkeepError, TopicPartition
-from streamkeep.datatypes.time_bounds import LateSearch, Stray, exact_condition, first_before, time_text
+from streamkeep.datatypes.time_bounds import (
+    LateSearch,
+    Stray,
+    exact_condition,
+    first_before,
+    late_searches,
+    time_text,
+)
 
 _ORDER_CHECK_S = 5.0
 _ORDER_CHECK_BYTES = 8 << 20
@@ -97,8 +104,7 @@ async def plan_of(cluster: Cluster, query: Query) -> Plan:
         plan.doubts.append(f"the start of this range has been deleted in {_partitions_text(gone)}")
     if (until_ms := plan.bounds.until_ms) is not None:
         rests = {each: range(max(it.start, it.stop), spans[each].stop) for each, it in plan.spans.items()}
-        searches = {each: LateSearch(it, until_ms, len(rests)) for each, it in rests.items()}
-        await _check_rest(cluster, query.topic, plan, searches)
+        await _check_rest(cluster, query.topic, plan, late_searches(rests, until_ms))
     if (before := query.before) is None:
         plan.notes += await withheld(cluster, plan.bounds.stops, ends)
     else:
