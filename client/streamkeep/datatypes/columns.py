@@ -86,13 +86,15 @@ class Conversion:
 
     A declared type also takes numbers in quotes and every time that `times.py` reads, and a declared double
     rounds. Any other type takes only values that it holds exactly. `on_unknown` is called with the path of
-    each member that a struct lacks; without it, such a member is an error.
+    each member that a struct lacks; without it, such a member is an error. `on_zoneless` is called for
+    each time without a zone that a timestamp takes to be in UTC.
     """
 
     origin: Origin
     time_format: str | None = None
     truncates_times: bool = False
     on_unknown: Callable[[str], None] | None = None
+    on_zoneless: Callable[[], None] | None = None
 
     def to(self, column_type: ColumnType, path: str = "") -> Converter:
         """Return a function that converts a non-null value, or raises one of CONVERSION_ERRORS."""
@@ -155,6 +157,8 @@ class Conversion:
             return Moment(kind, _INFINITE_TIMES[value])
         moment = None if "%" in (self.time_format or "") else moment_of(value)
         if moment and moment.kind in _WIDENS_TO[kind]:
+            if self.on_zoneless and kind == "timestamp" != moment.kind:
+                self.on_zoneless()
             return moment
         if self.origin != "declared":
             raise ValueError(f"not a {kind.replace('_', ' ')} in ISO 8601 form")

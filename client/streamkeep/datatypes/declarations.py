@@ -63,6 +63,8 @@ class ColumnType(NamedTuple):
 
 
 ANY, NULL, TEXT, JSON = map(ColumnType, ("any", "null", "text", "json"))
+JSON_STRING = ColumnType("json")
+"""JSON that a schema defines as a string, so that no string in it is odd. Only `is` tells it from JSON."""
 
 
 def decimal_type(precision: int, scale: int) -> ColumnType:

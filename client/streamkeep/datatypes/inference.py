@@ -19,6 +19,7 @@ from streamkeep.datatypes.columns import NON_FINITE, common_type, kind_of
 from streamkeep.datatypes.declarations import (
     ANY,
     JSON,
+    JSON_STRING,
     MAX_DECIMAL_DIGITS,
     MAX_DEPTH,
     NULL,
@@ -291,7 +292,8 @@ class Shape:
     def may_have_oddities(self) -> bool:
         """Return whether some part may be text only because of a few of its values."""
         if self._expected == JSON:  # Only a part is compared with text by mistake, as in attrs['plan'].
-            return self._depth > 1 and not self._kinds.isdisjoint(_STRINGS)
+            is_free_form = self._expected is not JSON_STRING
+            return is_free_form and self._depth > 1 and not self._kinds.isdisjoint(_STRINGS)
         families = set(map(self._family, self._kinds))
         if self._is_basic:
             return len(families) > 1 and not families.isdisjoint(("numbers", "booleans"))
@@ -398,7 +400,7 @@ class Shape:
         kind = expected.kind.removesuffix("_ns")
         if kind not in _HOLDS or not self._kinds <= _HOLDS[kind]:
             return None
-        if expected.children:
+        if expected.children or kind == "struct":  # A message or a record may have no fields.
             return self._nested_type(expected)
         if kind == "decimal":
             precision, scale = expected.size or (0, 0)

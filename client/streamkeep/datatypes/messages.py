@@ -19,6 +19,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep.datatypes.declarations import (
     JSON,
+    JSON_STRING,
     MAX_DEPTH,
     TEXT,
     ColumnType,
@@ -51,7 +52,7 @@ _WRAPPERS = {
     f"google.protobuf.{name}Value"
     for name in ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
 }
-_FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue", "FieldMask")}
+_FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
 
 
 def typed_message(message: Message) -> tuple[ColumnType, Any]:
@@ -147,6 +148,8 @@ def _message(descriptor: Any, within: tuple[str, ...], parts: Iterator[int]) -> 
         return _WELL_KNOWN[name]
     if name in _WRAPPERS:
         return _single(descriptor.fields_by_name["value"], within, parts)[0], attrgetter("value")
+    if name == "google.protobuf.FieldMask":
+        return JSON_STRING, message_json
     if name in _FREE_FORM or name in within or 2 * len(within) >= MAX_DEPTH or next(parts) > MAX_PARTS:
         return JSON, message_json
     fields = {each.name: _field(each, (*within, name), parts) for each in descriptor.fields}

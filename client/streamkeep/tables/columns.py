@@ -158,16 +158,17 @@ class Sample:
     ) -> None:
         """Add records to the sample. A value that is not an object contributes no fields."""
         self._add_keys(filter(None, keys))
-        objects, schemas = [], {}
+        objects, texts, schemas = [], [], {}
         for value in filter(None, values):
             # A read reports what cannot be decoded, with its offset.
             with suppress(*CONVERSION_ERRORS):
                 if self._value_type != BINARY:
-                    self._add_text(self._formats.value_bytes(value) or b"")
+                    texts.append(self._text_of(self._formats.value_bytes(value) or b""))
                 column_type, fields = self._formats.fields(value)
                 objects.append(fields)
                 schemas[id(column_type)] = column_type
                 self._aliases |= self._formats.aliases(value)
+        self._texts.add(texts)
         for column_type in filter(None, schemas.values()):
             self._has_schemas = True
             if column_type.kind == "struct":
@@ -179,11 +180,13 @@ class Sample:
         for hints in map(hinted_types, headers):
             self._hints |= {name: each for name, each in hints.items() if name in self._values.members}
 
-    def _add_text(self, value: bytes) -> None:
-        if is_utf8(value):
-            self._texts.add([value.decode()])
-        else:
+    def _text_of(self, value: bytes) -> str | None:
+        """Return a value as text. One that is not UTF-8 makes `_value` binary, unless it is declared."""
+        try:
+            return value.decode()
+        except UnicodeDecodeError:
             self._value_type = self._value_type or BINARY
+            return None
 
     def _value_field(self) -> Field:
         found = []

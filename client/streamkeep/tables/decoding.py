@@ -16,7 +16,7 @@ from functools import partial
 from itertools import chain, repeat
 from operator import attrgetter
 from types import NoneType
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 import msgspec
 import pyarrow as pa
@@ -25,13 +25,13 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.arrow_values import arrow_array
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
 from streamkeep.datatypes.declarations import JSON, MAX_DECIMAL_DIGITS, NULL, TEXT, ColumnType, decimal_type
-from streamkeep.datatypes.inference import Shape, type_of
+from streamkeep.datatypes.inference import type_of
 from streamkeep.datatypes.oddities import all_fit, declarable, widened
 from streamkeep.datatypes.values import decode_leniently, excerpt
 from streamkeep.tables.columns import BINARY, RECORD_TYPE, Columns, Field, Sample
 from streamkeep.tables.formats import Formats, Types, as_bytes
 from streamkeep.tables.frame_losses import RoundedIntegers
-from streamkeep.tables.notices import MAX_NAMED, Notice, completion_notice, missed_notice
+from streamkeep.tables.notices import MAX_NAMED, Notice, addition_notice, missed_notice
 from streamkeep.tables.unsampled import FallbackWatch, position_of
 from streamkeep_common.client_log import get_logger
 
@@ -52,7 +52,6 @@ _ISO_TYPES = ("date", "timestamp", "local_timestamp")
 """The types whose usual text Arrow parses, much faster than Python and as strictly."""
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
 _UNSUPPORTED_IN_STRUCTS = re.compile(r'["\\\x00-\x1f]')
-_ZONE = re.compile(r":.*[-+Zz]")
 _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticError)
 _MAX_DEFERRED_ERRORS = 50_000
 
@@ -199,6 +198,8 @@ class Decoder:
         parse, nulls = self._parse_fast, self._row()
         if self._formats.are_json(values):
             with suppress(*_PARSE_ERRORS):
+                if all(values):
+                    return list(map(parse, cast("list[bytes]", values)))
                 return [nulls if value is None else parse(value) for value in values]
         if not self._fields:  # No column depends on the values, so they need not be objects.
             is_encoded = not self._formats.are_json(values)
@@ -228,22 +229,18 @@ class Decoder:
                 return pa.array(values, field.arrow_type)
             if kind in _ISO_TYPES and python_types <= _NATIVE_TYPES["text"]:
                 return pa.array(values, pa.string()).cast(field.arrow_type)
-        self._note_missing_zone(field, values)
-        conversion = Conversion(field.origin, on_unknown=partial(self._note_missed_member, field.name))
+        conversion = Conversion(
+            field.origin,
+            on_unknown=partial(self._note_missed_member, field.name),
+            on_zoneless=partial(self._note_missing_zone, field),
+        )
         converted = self._each(values, conversion.to(field.type, field.name), field.name, field.type)
         return arrow_array(converted, field.type, in_table=True)
 
-    def _note_missing_zone(self, field: Field, values: list[Any]) -> None:
+    def _note_missing_zone(self, field: Field) -> None:
         """Arrow refuses a time that lacks the zone of the others, so only the slow path meets one."""
-        if (
-            field.type.kind == "timestamp"
-            and field.origin == "inferred"
-            and field.name not in self._completed
-        ):
-            shape = Shape(depth=1)
-            shape.add(each for each in values if isinstance(each, str) and not _ZONE.search(each))
-            if notice := completion_notice(field.name, shape, field.type):
-                self._completed[field.name] = notice
+        if field.origin == "inferred" and field.name not in self._completed:
+            self._completed[field.name] = addition_notice(field.name, field.type, "the time zone UTC")
 
     def _key_array(self, keys: list[bytes | None]) -> pa.Array:
         key_type = self._key.type

@@ -72,8 +72,10 @@ def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lo
 
 def completion_notice(field: str, shape: Shape, column_type: ColumnType) -> Notice | None:
     """Return the warning for a field whose inferred type adds something to the times that records have."""
-    if not (added := shape.added_by(column_type)):
-        return None
+    return addition_notice(field, column_type, added) if (added := shape.added_by(column_type)) else None
+
+
+def addition_notice(field: str, column_type: ColumnType, added: str) -> Notice:
     problem = f"{excerpt(field)} is read as {column_type}, which adds {added} to values that have none"
     return Notice(problem, {field: "text"})
 

@@ -161,11 +161,13 @@ class _LateSpellings:
 def _with_other_case(names: Collection[str], records: list[bytes | None], mask: bytes) -> Iterator[int]:
     """Yield those rows of `mask` whose JSON has one of the names with ASCII letters in another case."""
     spellings = [(each, each.lower()) for each in map(encode, names)]
-    for start in range(0, len(mask), _JOINED_ROWS):
+    chosen = list(compress(records, mask))
+    rows: list[int] = []
+    for start in range(0, len(chosen), _JOINED_ROWS):
         part = slice(start, start + _JOINED_ROWS)
-        if _has_other_case(b"".join(filter(None, compress(records[part], mask[part]))), spellings):
-            rows = compress(range(len(mask))[part], mask[part])
-            yield from (row for row in rows if _has_other_case(records[row] or b"", spellings))
+        if _has_other_case(b"".join(filter(None, chosen[part])), spellings):
+            rows = rows or list(compress(range(len(mask)), mask))
+            yield from (row for row in rows[part] if _has_other_case(records[row] or b"", spellings))
 
 
 def _has_other_case(data: bytes, spellings: list[tuple[bytes, bytes]]) -> bool:

@@ -2,8 +2,10 @@
 
 import json
 import shlex
+from base64 import b64encode
 
 import pytest
+from google.protobuf import descriptor_pb2, text_format
 
 from streamctl.errors import CommandError
 from streamctl.formats.lines import BLANK_NOTE, LineRows
@@ -88,11 +90,29 @@ def test_strings_among_free_form_values_are_named(caplog):
 
 @pytest.mark.parametrize("odd", ["2024-03-25T08:00:00", "2024-03-25"])
 @pytest.mark.parametrize("at", [7, 550])
-def test_a_time_without_the_zone_of_the_others_is_named(session_of, odd, at):
-    session, run = session_of(drifting(MORNING, odd, at))
+@pytest.mark.parametrize("within", [str, lambda time: {"t": time}, lambda time: [{"t": time}]])
+def test_a_time_without_the_zone_of_the_others_is_named(session_of, odd, at, within):
+    session, run = session_of(drifting(within(MORNING), within(odd), at))
     run("select max(a) from TOPIC")
     (warning,) = session.warnings()
     assert "adds the time zone UTC" in warning
+
+
+@pytest.mark.parametrize("is_set", [False, True])
+def test_field_masks_and_empty_messages_are_read_without_a_warning(registry, session_of, is_set):
+    schema = text_format.Parse(
+        """syntax: "proto3" dependency: ["google/protobuf/field_mask.proto", "google/protobuf/empty.proto"]
+        message_type { name: "E"
+            field { name: "masks" number: 1 label: LABEL_REPEATED type_name: ".google.protobuf.FieldMask" }
+            field { name: "e" number: 2 type_name: ".google.protobuf.Empty" }
+            field { name: "i" number: 3 type_name: ".I" } }
+        message_type { name: "I" field { name: "e" number: 1 type_name: ".google.protobuf.Empty" } }""",
+        descriptor_pb2.FileDescriptorProto(),
+    )
+    prefix = registry.add("m", b64encode(schema.SerializeToString()).decode(), "PROTOBUF").to_bytes(5) + b"\0"
+    session, run = session_of([prefix + (b"\n\3\n\1a\x12\0\x1a\2\n\0" if is_set else b"")])
+    assert run("select len(masks), e, i.e from TOPIC") == [("1", "{}", "{}") if is_set else ("0", None, None)]
+    assert not session.warnings()
 
 
 def test_a_key_without_the_schema_of_the_others_is_named(registry, session_of):
