@@ -17,6 +17,8 @@ from tests.trials.network.machines import CLIENTS, COORDINATOR_PORT, KAFKA_PORT,
 _APPLICATIONS = "tests.trials.machines.applications"
 _COORDINATOR = f"{ips(1)[0]}:{COORDINATOR_PORT}"
 _KAFKA = ",".join(f"{ips(number)[0]}:{KAFKA_PORT}" for number in NUMBERS)
+_NO_REBOOTSTRAP = "metadata.recovery.strategy=none"
+"""When no broker serves it, librdkafka 2.16 can hang while it returns to its bootstrap addresses."""
 
 
 class Traffic(Load):
@@ -71,5 +73,5 @@ class Traffic(Load):
         cluster = [_KAFKA if client == "librdkafka" else _COORDINATOR, str(self._machines.cluster_folder)]
         if client in (JOBS, "streams"):
             return [sys.executable, "-m", _APPLICATIONS, client, *cluster]
-        names = [f"{client}-group", f"{client}-id", *(["queue"] if client == "sdk" else [])]
+        names = [f"{client}-group", f"{client}-id", "queue" if client == "sdk" else _NO_REBOOTSTRAP]
         return [sys.executable, "-m", f"tests.trials.network.clients.{client}", *cluster, *names]

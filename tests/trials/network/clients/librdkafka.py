@@ -92,9 +92,9 @@ def end_program(failure):
     os._exit(1)
 
 
-def main(bootstrap, certificates, groups, transactional_ids):
+def main(bootstrap, certificates, groups, transactional_ids, *options):
     threading.excepthook = end_program
-    settings = admin_settings(bootstrap, Path(certificates))
+    settings = admin_settings(bootstrap, Path(certificates)) | dict(each.split("=") for each in options)
     producer = Producer(settings | {"enable.idempotence": True})
     for function, *arguments in (
         *((write, producer, partition) for partition in range(PARTITIONS)),
