@@ -134,7 +134,7 @@ class _Encoder:
         key: str | Sequence[str] | None,
         timestamp: str | None,
         columns: Mapping[str, str] | None,
-        serializers: tuple[RegistrySerializer | None, RegistrySerializer | None],
+        serializers: tuple[RegistrySerializer | None, RegistrySerializer | None] = (None, None),
     ) -> None:
         if not isinstance(columns, Mapping | None):
             raise TypeError("columns takes a mapping from names to types, such as {'address': 'json'}")
