@@ -127,6 +127,21 @@ def test_a_corrected_address_gets_new_certificates_on_request_unless_another_ca_
     }
 
 
+@pytest.mark.parametrize("corrected", ["a b c", "a b c --update", "c b", "a b c d"])
+def test_a_repeated_command_with_a_corrected_address_adds_no_machine(corrected):
+    prepare("a typo c")
+    before = files()
+    message = prepare(corrected, expect=2).stderr
+    assert "typo" in message and "cluster.toml" in message
+    assert files() == before
+
+
+@pytest.mark.parametrize("hosts", ["d", "a b c d"])
+def test_a_machine_is_added_alone_or_with_all_earlier_ones(hosts):
+    prepare("a b c")
+    assert "machine-4/install.sh root@d" in prepare(hosts).stderr
+
+
 @pytest.mark.parametrize("loopback", ["localhost", "127.0.0.1", "::1"])
 def test_a_machine_on_loopback_gets_no_peers_that_cannot_reach_it(loopback):
     prepare(loopback)

@@ -121,8 +121,7 @@ def _extended(before: Plan, *, hosts: tuple[str, ...], updates: bool, **options:
     for name in given.keys() - {"context"}:
         if getattr(before, name) and getattr(before, name) != given[name] and not updates:
             raise ValueError(f"the folder has another --{name.replace('_', '-')}; add --update to change it")
-    added = [each for each in map(checked_host, hosts) if each not in before.hosts]
-    plan = replace(before, hosts=(*before.hosts, *added), **given)
+    plan = replace(before.with_hosts([checked_host(each) for each in hosts]), **given)
     plan.check()
     return plan
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
 from ipaddress import ip_address
 from typing import Any, Final
 
@@ -52,6 +52,17 @@ class Plan:
     def encode(self) -> str:
         lines = (f"{name} = {json.dumps(it, ensure_ascii=False)}\n" for name, it in asdict(self).items())
         return _INTRODUCTION + "".join(lines)
+
+    def with_hosts(self, hosts: Sequence[str]) -> Plan:
+        """Add the machines that are new. Raises ValueError if one may be meant to replace an earlier one."""
+        added = [each for each in hosts if each not in self.hosts]
+        omitted = [each for each in self.hosts if each not in hosts]
+        if added and 0 < len(omitted) < len(self.hosts):
+            raise ValueError(
+                f"it is unclear whether {added[0]} is a further machine, or replaces {' or '.join(omitted)}. "
+                f"To add machines, name only the new ones. {_TO_CORRECT}"
+            )
+        return replace(self, hosts=(*self.hosts, *added))
 
     def check(self) -> None:
         """Raise ValueError unless this describes a cluster that can run."""
