@@ -7,7 +7,7 @@ import pytest
 
 from streamctl.commands.grow.running import check_newcomer, judge, propose_growth
 from streamctl.errors import CommandError
-from streamkeep import Admin, Client, Consumer, Producer
+from streamkeep import Client, Consumer, Producer
 from streamkeep_common.limits import MIB
 from tests.simulated.cluster.growing import FIRST, NEW, Growing, grow
 from tests.simulator.bucket import SimBucket
@@ -158,7 +158,18 @@ def test_a_new_coordinator_that_has_created_its_own_cluster_is_refused():
         machine = world.simulation.machine("workstation")
         async with Client(NEW[2], network=machine.network, clock=machine.clock, rng=machine.rng) as client:
             with pytest.raises(CommandError, match="belongs to another cluster"):
-                await check_newcomer(Admin(client), 2, NEW[2], (await cluster.quorum()).cluster_id)
+                await check_newcomer(client, 2, NEW[2], (await cluster.quorum()).cluster_id, timeout_s=5)
+
+    on_one_machine(story)
+
+
+def test_checking_an_empty_coordinator_does_not_use_up_a_generous_timeout():
+    async def story(world, cluster):
+        await world.start_coordinator(2)
+        machine = world.simulation.machine("workstation")
+        async with Client(NEW[2], network=machine.network, clock=machine.clock, rng=machine.rng) as client:
+            cluster_id = (await cluster.quorum()).cluster_id
+            await asyncio.wait_for(check_newcomer(client, 2, NEW[2], cluster_id, timeout_s=600), 10)
 
     on_one_machine(story)
 

@@ -94,14 +94,13 @@ async def _propose(
 ) -> Growth:
     from streamctl.commands.grow.running import check_newcomer, propose_growth
     from streamctl.contexts.security import security_of
-    from streamkeep import Admin, Client
+    from streamkeep import Client
 
     growth, security = await propose_growth(cluster, named, left_out), security_of(invocation)
-    timeout_ms = round(invocation.request_timeout_s * 1_000)
+    cluster_id = growth.servers.cluster.cluster_id
     for number, address in growth.joining.items():
         async with Client(address, tls=security.tls, credentials=security.credentials) as client:
-            admin = Admin(client, request_timeout_ms=timeout_ms)
-            await check_newcomer(admin, number, address, growth.servers.cluster.cluster_id)
+            await check_newcomer(client, number, address, cluster_id, timeout_s=invocation.request_timeout_s)
     return growth
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -21,12 +22,15 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.selection.topic_names import matching
 from streamctl.text import brokers_text
 from streamctl.ui.output import note
-from streamkeep import Admin, StreamkeepError
+from streamkeep import Client, StreamkeepError
+from streamkeep._cluster.coordinators import Target
 from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.admin.settings import Settings
-from streamkeep_common.errors import NotInitializedError
+from streamkeep_common import methods
+from streamkeep_common.errors import NotInitializedError, raise_if_error
 from streamkeep_common.limits import MIB
 from streamkeep_common.progress import ProgressDeadline
+from streamkeep_proto.v1.raft_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
 
 SMALL_BYTES, SMALL_AT_ONCE = 4 * MIB, 32
 """Many small partitions move at a time, because starting and ending a move takes longer than their copy."""
@@ -87,26 +91,38 @@ async def _propose_moves(cluster: Cluster, servers: Servers, left_out: Sequence[
     return proposal
 
 
-async def check_newcomer(admin: Admin, number: int, address: str, cluster_id: str) -> None:
-    """Raise CommandError unless the coordinator to which `admin` connects is running and can join.
+async def check_newcomer(
+    client: Client, number: int, address: str, cluster_id: str, *, timeout_s: float
+) -> None:
+    """Raise CommandError unless the coordinator to which `client` connects is running and can join.
 
     Finding that out only when it is added could leave two voters, which need both of their machines.
     """
     try:
-        found = (await admin.describe_quorum()).cluster_id
-    except NotInitializedError:
-        return
+        answer = await client.coordinators.ask(
+            Target.ANY_OR_UNJOINED,
+            methods.DESCRIBE_QUORUM,
+            DescribeQuorumRequest(),
+            timeout_s=timeout_s,
+            check=_accept_unjoined,
+        )
     except StreamkeepError as error:
         raise CommandError(
             f"coordinator {number} at {address} could not be checked: {error.message.rstrip('.')}. Start it. "
             "If it runs, but does not serve this machine or user, add it with `streamctl quorum add`",
             ExitCode.UNAVAILABLE,
         ) from error
-    if found not in ("", cluster_id):
+    if (found := answer.cluster_id) not in ("", cluster_id):
         raise CommandError(
             f"coordinator {number} at {address} belongs to another cluster, {found}; a new coordinator must "
             "start with an empty data directory, and without initial_members"
         )
+
+
+def _accept_unjoined(answer: DescribeQuorumResponse) -> None:
+    """Raise any refusal but that of an empty coordinator, which `Admin` would retry until its timeout."""
+    with suppress(NotInitializedError):
+        raise_if_error(answer.error)
 
 
 async def grow_cluster(cluster: Cluster, growth: Growth, pace: Pace, *, stall_timeout_s: float) -> list[Move]:
