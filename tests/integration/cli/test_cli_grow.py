@@ -40,6 +40,9 @@ async def test_refusals_and_the_preview_change_nothing_and_growing_names_what_to
         assert [(each["code"], each["topics"]) for each in grown["problems"]] == [("min-isr-too-high", ["t"])]
         updates = {each["code"]: each["text"] for each in grown["updates"]}
         assert ",".join(kafka) in updates["kafka-bootstrap"]
+        assert "restart them" in updates["kafka-bootstrap"], (
+            "they do not survive the first machine's loss yet"
+        )
         assert "coordinator 1" in updates["sole-initial-member"]
         for code in ("context", "broker-coordinators", "client-bootstrap"):
             assert ",".join(each.address for each in cluster.coordinators.values()) in updates[code]

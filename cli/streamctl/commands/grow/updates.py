@@ -119,7 +119,9 @@ def of_clients(servers: Servers) -> Iterator[Remark]:
         yield Remark(
             "kafka-bootstrap",
             f"Give Kafka's clients of the listener '{name}' bootstrap.servers={','.join(addresses)}. Running "
-            "ones learn of a new broker at their next metadata refresh, by default within five minutes.",
+            "ones may know only the old brokers until their next metadata refresh, by default for five "
+            "minutes, and would stall if those stopped. Keep the old brokers running for that long, or give "
+            "the clients these addresses and restart them.",
         )
 
 
