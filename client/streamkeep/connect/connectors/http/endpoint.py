@@ -17,6 +17,7 @@ from streamkeep.connect.connectors.http.responses import Response
 from streamkeep.connect.connectors.http.settings import Settings
 from streamkeep.connect.settings.secrets import HIDDEN
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.seams.tls.building import tls_context
 
 _CONTENT_TYPES = {"record": "application/json", "jsonl": "application/x-ndjson"}
 _KEPT_BYTES = 64 * KIB
@@ -45,9 +46,7 @@ class Endpoint:
         self._tokens = _possible_secrets(url, credentials.values())
         self._tls = _tls_context(settings.ca_file, context) if url.scheme == "https" else None
         # Unlike the library's client, its transport logs no URL, keeps no cookie and follows no redirect.
-        self._transport = httpx2.AsyncHTTPTransport(
-            verify=self._tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        )
+        self._transport = httpx2.AsyncHTTPTransport(verify=self._tls or tls_context())
 
     async def aclose(self) -> None:
         await self._transport.aclose()
@@ -106,8 +105,8 @@ def _possible_secrets(url: httpx2.URL, credentials: Iterable[str]) -> list[str]:
 
 def _tls_context(ca_file: str | None, context: Context) -> ssl.SSLContext:
     if ca_file is None:
-        return httpx2.create_ssl_context()
+        return tls_context()
     try:
-        return ssl.create_default_context(cafile=context.policy.checked_file(ca_file))
+        return tls_context(ca_file=context.policy.checked_file(ca_file))
     except OSError as error:
         raise Refused(f"setting 'ca_file': cannot read certificates from {ca_file}: {error}") from None
