@@ -290,6 +290,15 @@ class ByteStream(Protocol):
         """How much of the written data is still in this process's memory."""
         ...
 
+    @property
+    def unread_bytes(self) -> int:
+        """How much has arrived that has not been read."""
+        ...
+
+    async def wait_for(self, size: int) -> None:
+        """Wait as `read` does, but leave the bytes unread."""
+        ...
+
     async def read(self, size: int) -> bytes:
         """Read exactly `size` bytes, or raise EOFError if the client disconnected before sending that many.
 
@@ -303,6 +312,10 @@ class ByteStream(Protocol):
 
     def write(self, data: bytes) -> None:
         """Queue data for sending. It is discarded if the connection has closed."""
+        ...
+
+    def write_pieces(self, pieces: Sequence[bytes | memoryview]) -> None:
+        """Like `write` with the pieces joined. They may be kept until they are sent, and must not change."""
         ...
 
     async def drain(self) -> None:

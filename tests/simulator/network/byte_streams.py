@@ -90,6 +90,9 @@ class Pipe:
     def get_extra_info(self, name):
         return ("10.0.0.1", 1) if name == "peername" else None
 
+    def writelines(self, pieces):
+        self.write(b"".join(pieces))
+
     def get_write_buffer_size(self):
         return len(self._to_client)
 

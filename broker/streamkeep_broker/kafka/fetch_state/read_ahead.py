@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from streamkeep_broker.kafka.fetch_state.readers import Reader
 from streamkeep_broker.kafka.records.fetched import SAVED_BYTES, take_rows
+from streamkeep_broker.kafka.wire.pieces import Pieces, concatenate
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.errors import StreamkeepError
@@ -38,7 +39,7 @@ class Prepared(NamedTuple):
     """Batches in Kafka's format that answer an expected read."""
 
     expected: Expected
-    batches: bytes
+    batches: bytes | Pieces
     next_offset: int
     usual_bytes: int
     """The mean stored size of the batches."""
@@ -106,7 +107,7 @@ async def _read(expected: Expected) -> Prepared | None:
         (data, _), aborted = await reader.partition.read(
             offset, max_bytes=max_bytes, end_offset=end_offset, cursor=reader.cursor
         )
-    pieces: list[bytes] = []
+    pieces: list[bytes | Pieces] = []
     at, total, next_offset, stops_at = 0, 0, 0, TRANSACTIONAL if aborted and is_committed else 0
     while True:
         batches, count, end = take_rows(
@@ -116,6 +117,6 @@ async def _read(expected: Expected) -> Prepared | None:
             pieces.append(batches)
             at, total, next_offset = at + len(batches) + count * SAVED_BYTES, total + count, end
         if count < FRAMES_AT_ONCE:
-            batches = b"".join(pieces)
+            batches = concatenate(pieces)
             return Prepared(expected, batches, next_offset, at // total, compacted) if total else None
         await asyncio.sleep(0)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_broker.kafka.wire.pieces import Excerpt, Pieces
 from streamkeep_broker.kafka.wire.primitives import MalformedError
 from streamkeep_broker.kafka.wire.schema import (
     NO_UUID,
@@ -45,7 +46,7 @@ def hide_storage_errors(partitions: Iterable[PartitionProduceResponse | Partitio
 @positional_message
 class PartitionProduceData:
     index: Int32
-    records: bytes | None
+    records: bytes | Excerpt | None
 
 
 @positional_message
@@ -156,7 +157,7 @@ class PartitionData:
     log_start_offset: Int64 = field(since=5, default=-1)
     aborted_transactions: Sequence[AbortedTransaction] | None = ()
     preferred_read_replica: Int32 = field(since=11, default=-1)
-    records: bytes | None = b""
+    records: bytes | Pieces | None = b""
 
 
 @message

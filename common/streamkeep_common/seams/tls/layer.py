@@ -10,6 +10,7 @@ import asyncio
 import socket
 import ssl
 import threading
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final, cast
@@ -82,6 +83,9 @@ class TlsLayer(asyncio.BufferedProtocol):
         while rest and not self.is_closing():
             rest = rest[self._tls.write(rest[:CHUNK_BYTES]) :]
             self._socket.write(self._outgoing.read())
+
+    def writelines(self, pieces: Iterable[bytes | memoryview]) -> None:
+        self.write(b"".join(pieces))  # Otherwise each small piece would take a TLS record and a system call.
 
     def get_write_buffer_size(self) -> int:
         return self._socket.get_write_buffer_size()
