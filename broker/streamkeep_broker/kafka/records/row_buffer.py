@@ -1,4 +1,4 @@
-"""Decompresses producers' batches into memory that is used again. This module performs no I/O."""
+"""Decompresses producers' batches into memory that is used again."""
 
 from __future__ import annotations
 
