@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import expect
 
 from streamkeep import Acl, Password, Tls, blocking, testing
+from streamkeep.datatypes.time_bounds import SHORT_OFFSETS
 from streamkeep.serializers.registry import RegistrySerializer
 from tests.integration.console.test_browser import MARKUP, submit, width_of
 from tests.integration.console.test_routes import PASSWORD, tls_flags
@@ -220,7 +221,7 @@ def test_an_edit_that_breaks_a_records_json_is_refused(open_as, cluster, produce
 
 
 def test_a_range_is_not_called_complete_if_later_records_were_only_sampled(open_as, producer, topic):
-    times_ms = [MARCH_1_MS] + [MARCH_1_MS + 48 * HOUR_MS] * 8_000
+    times_ms = [MARCH_1_MS] + [MARCH_1_MS + 48 * HOUR_MS] * (SHORT_OFFSETS + 1)
     times_ms[777] = MARCH_1_MS
     producer.send_many(topic, [b"sale"] * len(times_ms), timestamps_ms=times_ms, partition=0).result()
     page = open_as("reader", f"/topics/{topic}?until=2024-03-02")
@@ -228,7 +229,7 @@ def test_a_range_is_not_called_complete_if_later_records_were_only_sampled(open_
     expect(page.locator("#export")).to_contain_text("may be missing")
     expect(page.locator("main .warn")).to_have_count(0)
     follow(page, "search by timestamp")
-    expect(page.locator("#progress")).to_have_text("Search complete: 2 found in 8,001 records.")
+    expect(page.locator("#progress")).to_have_text(f"Search complete: 2 found in {len(times_ms):,} records.")
 
 
 def test_a_tombstone_goes_to_the_partition_of_its_record(open_as, cluster, producer, topic):
