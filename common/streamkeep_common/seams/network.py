@@ -310,7 +310,7 @@ class ByteStream(Protocol):
         """Like `read`, but return None if that many bytes have not arrived yet."""
         ...
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: bytes | memoryview) -> None:
         """Queue data for sending. It is discarded if the connection has closed."""
         ...
 

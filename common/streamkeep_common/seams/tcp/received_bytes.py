@@ -34,14 +34,21 @@ class ReceivedBytes:
         """Remove and return the first `size` bytes, which must be in the queue."""
         if not size:
             return b""
-        chunks, start = self._chunks, self._taken
+        first, start = self._chunks[0], self._taken
         self.size -= size
-        end, earlier = start + size, []
-        while end > len(last := chunks[0]):
-            earlier.append(memoryview(chunks.popleft())[start:])
-            start, end = 0, end - len(last)
-        self._taken = end
-        if end == len(last):
-            self._taken = 0
-            chunks.popleft()
-        return b"".join((*earlier, memoryview(last)[:end])) if earlier else last[start:end]
+        self._taken = end = start + size
+        if end < len(first):
+            return first[start:end]
+        if end > len(first):
+            return self._join(start)
+        self._taken = 0
+        return self._chunks.popleft()[start:]
+
+    def _join(self, start: int) -> bytes:
+        """Return the bytes from `start` up to `_taken`, and drop the chunks that they exhaust."""
+        views = []
+        while self._chunks and self._taken >= len(self._chunks[0]):
+            self._taken -= len(self._chunks[0])
+            views.append(memoryview(self._chunks.popleft())[start:])
+            start = 0
+        return b"".join((*views, memoryview(self._chunks[0])[: self._taken]) if self._taken else views)
