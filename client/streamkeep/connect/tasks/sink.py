@@ -25,7 +25,13 @@ from streamkeep.connect.tasks.field_watch import FieldWatch
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.recoveries import recoveries_of, recovery_offsets
 from streamkeep.connect.tasks.runtime import Runtime
-from streamkeep.connect.tasks.sink_consumer import PartitionBuffer, SinkInput, SinkMetadata, metadata_of
+from streamkeep.connect.tasks.sink_consumer import (
+    POLL_RECORDS,
+    PartitionBuffer,
+    SinkInput,
+    SinkMetadata,
+    metadata_of,
+)
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
@@ -40,7 +46,6 @@ from streamkeep_common.topics import is_internal
 _logger = get_logger(__name__)
 
 _POLL_S = 1.0
-_POLL_RECORDS = 10_000
 _POLL_WRITES = 20
 """Partitions move to other tasks only during a poll, so one poll must not bring the work of many minutes."""
 _LAYOUTS = "layouts"
@@ -127,7 +132,7 @@ class SinkRun:
     async def _poll(self, limits: Batching) -> None:
         waiting = (each for each in self._input.owned() if each.records and each.plan is None)
         timeout_s = min([_POLL_S, *(each.since_s + limits.max_wait_s - self._now_s() for each in waiting)])
-        max_records = int(min(_POLL_RECORDS, _POLL_WRITES * max(1, limits.max_records)))
+        max_records = int(min(POLL_RECORDS, _POLL_WRITES * max(1, limits.max_records)))
         try:
             await self._input.poll(max(0, timeout_s), max_records)
         except OffsetOutOfRangeError as error:

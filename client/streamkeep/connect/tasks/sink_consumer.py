@@ -26,6 +26,8 @@ from streamkeep_common.seams.clock import Clock
 _RECORD_OVERHEAD_BYTES = 250
 """Roughly the memory that a record takes besides its key and value."""
 
+POLL_RECORDS = 10_000
+
 
 class SinkMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     """The metadata that a sink commits with an offset. `id` is the connector's id.
@@ -131,7 +133,7 @@ class SinkInput:
             [*definition.topics, *patterns], on_assigned=self._on_assigned, on_revoked=self._on_revoked
         )
 
-    async def poll(self, timeout_s: float, max_records: int) -> None:
+    async def poll(self, timeout_s: float, max_records: int = POLL_RECORDS) -> None:
         """Wait up to `timeout_s` for records, and add them to their partitions' buffers."""
         batches = []
         try:
