@@ -7,7 +7,10 @@ import pytest
 
 from streamkeep_common.errors import InvalidReplicationFactorError
 from streamkeep_common.image import ClusterImage, apply
+from streamkeep_coordinator.metadata.create import create_topics
+from streamkeep_coordinator.metadata.defaults import TopicDefaults
 from streamkeep_coordinator.metadata.placement.placement import Placed, Placement
+from streamkeep_proto.v1.coordinator_pb2 import CreateTopicsRequest
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerFencedRecord,
     BrokerRecord,
@@ -196,6 +199,20 @@ def test_a_bad_disk_gets_a_replica_only_if_the_topic_would_otherwise_have_too_fe
 
     for placed in place(image, 6, 3):
         assert set(placed.replicas) == expected and placed.replicas[0] > 2
+
+
+@pytest.mark.parametrize("fault", ["full_directory_ids", "stalled_directory_ids"])
+def test_a_new_partition_does_not_wait_for_a_bad_disk_that_it_can_do_without(fault):
+    image = cluster("a", "b", "c")
+    record = MetadataRecord(broker=image.brokers[1].registration)
+    getattr(record.broker, fault).extend(record.broker.directory_ids)
+    image, _ = apply(image, [record], image.index + 1)
+
+    request = CreateTopicsRequest(topics=[{"name": "t", "partitions": 4}])
+    decision = create_topics(image, request, chosen_ids=[b"t" * 16], defaults=TopicDefaults())
+    image, _ = apply(image, decision.records, image.index + 1)
+    for each in image.topic("t").partitions:
+        assert (set(each.replicas), set(each.isr), each.leader) == ({1, 2, 3}, {2, 3}, each.replicas[0])
 
 
 @pytest.mark.parametrize("racks", [[""] * 3, [""] * 7, ["a", "b", "c"], ["a", "a", "b", "b", "c", "c"]])
