@@ -30,11 +30,16 @@ BYTECODE = f"{sys.implementation.name}-{sys.version_info.major}.{sys.version_inf
 _CONSTANTS = (type(None), int, float, str, bytes, Decimal, date, time, timedelta, range, slice, Enum)
 _LIBRARIES = tuple(sysconfig.get_path(each) for each in ("stdlib", "purelib", "platlib"))
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
+_OBTAINING = (ast.Call, ast.Subscript, ast.Attribute, ast.JoinedStr)
 
 
-def code_digest(parts: Iterable[object]) -> str:
-    """Return a hash that is the same in every process of one program."""
-    digest, walk = sha256(), _Walk()
+def code_digest(parts: Iterable[object], *, with_obtained: bool = True) -> str:
+    """Return a hash that is the same in every process of one program.
+
+    A program may obtain a constant as it starts, such as the time or its host's name. Without
+    `with_obtained`, the statements that assign such a constant stand for it too.
+    """
+    digest, walk = sha256(), _Walk(with_obtained=with_obtained)
     waiting, seen = [(each, False) for each in parts], {}
     while waiting:
         part, is_named = waiting.pop()
@@ -52,7 +57,8 @@ def code_digest(parts: Iterable[object]) -> str:
 class _Walk:
     """Takes objects apart, as far as they belong to the program."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, with_obtained: bool) -> None:
+        self._with_obtained = with_obtained
         self._packages = {"__main__"}
         self._assignments = cache(_assignments)
 
@@ -122,21 +128,33 @@ class _Walk:
     ) -> Iterator[object]:
         is_module = isinstance(value, ModuleType) and self.is_own(value.__name__)
         is_object = self.is_own(type(value).__module__) and not isinstance(value, (type, tuple, *_CONSTANTS))
-        yield type(value) if is_object else value
+        is_constant = isinstance(value, _CONSTANTS)
+        is_obtained = (is_object or is_constant) and self._is_obtained(module, name, value)
+        if not (is_constant and is_obtained):
+            yield type(value) if is_object else value
         if is_module or is_object:  # An object's other attributes may be a connection's or a cache's state.
             members = getattr(value, "__dict__", {})
             home = members.get("__name__", module)
             for each in sorted(members.keys() & attributes):
-                yield from self._parts_of_variable(home, each, members[each], {*attributes} - {each})
-        if is_object or isinstance(value, dict | list | set):
-            # The name may have been imported from another of the program's modules.
-            holders = (it for it, found in sys.modules.copy().items() if _has(found, name, value))
-            modules = {module, *filter(self.is_own, holders)}
-            yield from sorted({it for each in modules for it in self._assignments(each).get(name, ())})
+                if not (is_obtained and isinstance(members[each], _CONSTANTS)):
+                    yield from self._parts_of_variable(home, each, members[each], {*attributes} - {each})
+        if is_object or is_obtained or isinstance(value, dict | list | set):
+            yield from self._assigned(module, name, value)
+
+    def _is_obtained(self, module: str, name: str, value: object) -> bool:
+        """Return whether a variable's value is left out, because it may differ at each start."""
+        expressions = () if self._with_obtained else self._assigned(module, name, value)
+        return any(isinstance(it, _OBTAINING) for each in expressions for it in ast.walk(ast.parse(each)))
+
+    def _assigned(self, module: str, name: str, value: object) -> list[str]:
+        # The name may have been imported from another of the program's modules.
+        holders = (it for it, found in sys.modules.copy().items() if _has(found, name, value))
+        modules = {module, *filter(self.is_own, holders)}
+        return sorted({it for each in modules for it in self._assignments(each).get(name, ())})
 
 
 def _has(module: object, name: str, value: object) -> bool:
-    return type(module) is ModuleType and vars(module).get(name) is value
+    return type(module) is ModuleType and name in vars(module) and vars(module)[name] is value
 
 
 def _instructions(code: CodeType) -> Iterator[dis.Instruction]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, takewhile
 
 import msgspec
@@ -62,7 +62,7 @@ def _paths_to_sinks(table: Step, graph: Graph) -> list[list[Step]]:
 
 def _code(table: Step, paths: list[list[Step]]) -> Code | None:
     sinks = {
-        short_name(path[0].topic): code_digest(
+        short_name(path[0].topic): _results_digest(
             part for step in path if step.operator is MapRows for part in (step.config, *_version(step))
         )
         for path in paths
@@ -76,7 +76,14 @@ def _code(table: Step, paths: list[list[Step]]) -> Code | None:
         functions, codecs = [config.merge], [each.value for each in table.inputs]
     types = [part for codec in (*codecs, table.value) for part in _format(codec)]
     types += [each.version for each in table.upstream() if each.role is Role.TABLE]
-    return Code(code_digest([*functions, *_version(table)]), code_digest(types), sinks)
+    return Code(_results_digest([*functions, *_version(table)]), _results_digest(types), sinks)
+
+
+def _results_digest(parts: Iterable[object]) -> str:
+    """Results are not stored, so a difference in this digest rewrites all of them. It must therefore not
+    depend on values that can differ at each start.
+    """
+    return code_digest(parts, with_obtained=False)
 
 
 def _group_codes(graph: Graph, about: About) -> dict[str, Code]:
