@@ -61,6 +61,16 @@ def test_a_cached_read_gives_all_the_bytes_or_none(disk: Disk, root: Path) -> No
     file.close()
 
 
+@pytest.mark.parametrize("size", [(128 << 10) - 1, 128 << 10, 1 << 20])
+def test_a_large_cached_read_gives_only_bytes_of_the_file(disk: Disk, root: Path, size: int) -> None:
+    data = random.Random(size).randbytes(size + 100)
+    file = disk.open(root / "log", create=True)
+    file.append([data])
+    for position in (0, 100, 101, len(data) - 1, len(data), len(data) + 1):
+        assert file.read_cached(position, size) in (data[position : position + size], None)
+    file.close()
+
+
 def test_a_missing_file_is_not_opened_unless_it_may_be_created(disk: Disk, root: Path) -> None:
     with pytest.raises(FileNotFoundError):
         disk.open(root / "log")
