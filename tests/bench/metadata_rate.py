@@ -40,9 +40,8 @@ READS_PER_S = 1500
 
 
 def cpu_s(pid: int) -> float:
-    """Processor time of that process since it started."""
-    after_name = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")
+    """The CPU time of a process, from its Linux CPU clock, since /proc counts in steps of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 async def operations(seconds: float, operate: Callable[[int], Awaitable[None]]) -> int:

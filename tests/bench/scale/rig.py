@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-import time
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka import Consumer as KafkaConsumer
 
 from streamkeep import Admin, Consumer
+from tests.bench import metadata_rate
 from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster
 from tests.trials.memory import resident_mib
@@ -22,8 +22,8 @@ IDLE_S = 10.0
 
 
 def cpu_s(server):
-    """The CPU time of a process with all its threads, from its Linux CPU clock."""
-    return time.clock_gettime(~server.pid << 3 | 2)
+    """The CPU time of a process with all its threads."""
+    return metadata_rate.cpu_s(server.pid)
 
 
 class Rig:
