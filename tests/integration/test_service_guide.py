@@ -18,7 +18,10 @@ from tests.support.documents import TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, PROGRAM, SERVER, REQUESTS, OUTPUT = blocks("docs/guides/fastapi.md")[:5]
+SETUP, *SHOWN = blocks("docs/guides/fastapi.md")
+CLICKS, SHOP = SHOWN[:4], SHOWN[4:8]
+"""Each is a program, the command that serves it, some requests and their output."""
+PROGRAM, SERVER = SHOP[:2]
 ORDERS = 300
 
 
@@ -35,9 +38,9 @@ def typist(tmp_path):
 
 
 @contextmanager
-def serving(typist, home):
+def serving(typist, home, block=SERVER):
     """Run the guide's server command on a free port."""
-    command = SERVER.text.replace(".venv/bin/", f"{Path(sys.executable).parent}/").replace("8000", "0")
+    command = block.text.replace(".venv/bin/", f"{Path(sys.executable).parent}/").replace("8000", "0")
     with subprocess.Popen(
         shlex.split(command), cwd=home, env=typist.environment(), stderr=subprocess.PIPE, text=True
     ) as server:
@@ -71,11 +74,13 @@ def produce_orders(typist, home, count):
 @pytest.mark.skipif(not shutil.which("curl"), reason="the guide uses curl")
 def test_the_guide_prints_the_output_that_it_shows(typist, tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    with serving(typist, tmp_path) as server:
-        port = wait_for_port(server)
-        commands = [line.replace(":8000", f":{port}") for line in REQUESTS.commands()]
-        assert "".join(map(typist.shell, commands)) == OUTPUT.text
-        stop_cleanly(server)
+    for program, command, requests, output in (CLICKS, SHOP):
+        typist.write(program)
+        with serving(typist, tmp_path, command) as server:
+            port = wait_for_port(server)
+            lines = [line.replace(":8000", f":{port}") for line in requests.commands()]
+            assert "".join(map(typist.shell, lines)) == output.text
+            stop_cleanly(server)
 
 
 def test_a_restart_under_load_bills_every_order_once_and_in_order(typist, tmp_path):
