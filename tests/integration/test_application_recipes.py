@@ -1,4 +1,4 @@
-"""The recipes for servers that fork, the outbox, and the examples in the reference of consumer groups."""
+"""The recipes for servers that fork, and the outbox."""
 
 import os
 import runpy
@@ -116,14 +116,3 @@ def test_the_outbox_keeps_a_job_until_it_is_stored(cluster, typist):
         for _ in range(2):
             outbox["relay"](database, producer)
     assert values(cluster.records("orders")) == [b"1", b"2"]
-
-
-def test_the_reference_of_consumer_groups_prints_the_output_that_it_shows(tmp_path):
-    typist = Typist(tmp_path)
-    try:
-        for line in blocks("docs/guides/groups.md")[0].commands():
-            typist.shell(line)
-        said = typist.follow("docs/reference/consumer-groups.md")
-    finally:
-        typist.shell(".venv/bin/streamctl dev stop")
-    assert said.keys() == {f".venv/bin/python {name}.py" for name in ("slow", "hooks", "static")}

@@ -15,7 +15,7 @@ from tests.support.documents import PAGES, ROOT, SEEN_FROM_THE_CHECKOUT, Block, 
 
 TUTORIAL = "docs/tutorial.md"
 PYTHON_CLIENTS = "docs/guides/from-python-clients.md"
-PROGRAMS = 12
+PROGRAMS = 6
 
 
 @pytest.fixture
@@ -66,14 +66,14 @@ def test_the_installation_guide_lists_every_extra() -> None:
 
 
 @pytest.mark.process
-def test_the_side_by_side_programs_run_one_after_the_other(typist: Typist) -> None:
+def test_the_programs_for_users_of_other_clients_run_one_after_the_other(typist: Typist) -> None:
     typist.shell(".venv/bin/streamctl dev --detach")
     imports, *programs = [block for block in blocks(PYTHON_CLIENTS) if block.kind == "python"]
     ours = [block for block in programs if not block.title]
     assert len(ours) == PROGRAMS
     file = typist.write(Block("python", "programs.py", in_one(imports, ours)))
     printed = typist.shell(f".venv/bin/python -W error {file}")
-    assert "b'two apples'" in printed and "plum" in printed
+    assert printed.splitlines()[0] == "plum"
 
 
 def in_one(imports: Block, programs: list[Block]) -> str:

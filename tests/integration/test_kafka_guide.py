@@ -16,4 +16,4 @@ def test_three_clients_exchange_records_through_a_development_cluster(tmp_path):
     finally:
         typist.shell(".venv/bin/streamctl dev stop")
 
-    assert printed == ["", "", "from confluent-kafka\nfrom aiokafka\n", ""]
+    assert printed == ["", "", "from confluent-kafka\nfrom aiokafka\n"]

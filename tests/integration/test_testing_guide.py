@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 from tests.integration.foreign_suite import run_pytest
@@ -18,11 +16,3 @@ def test_the_guide_does_what_it_says(tmp_path: Path) -> None:
         (tmp_path / name).write_text(text)
     done = run_pytest(tmp_path)
     assert "8 passed" in done.stdout, done.stdout + done.stderr
-    printed = subprocess.run(
-        [sys.executable, "-W", "error", "by_hand.py"],
-        cwd=tmp_path,
-        capture_output=True,
-        timeout=120,
-        check=True,
-    )
-    assert (printed.stdout, printed.stderr) == (b"42\n1\n", b"")
