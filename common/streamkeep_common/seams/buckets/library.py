@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
+from obstore.exceptions import BaseError
 from obstore.store import ObjectStore, S3Store, from_url
 
 from streamkeep_common.seams.buckets.files import read_authorities
@@ -30,14 +31,20 @@ def open_store(
     """
     client = {**client, **{name: value for name, value in options.items() if name in _CLIENT_OPTIONS}}
     options = {name: value for name, value in options.items() if name not in _CLIENT_OPTIONS}
-    if authorities := read_authorities(url, str(client.pop("ca_file", ""))):
-        client["root_certificate"] = authorities
+    ca_file = str(client.pop("ca_file", ""))
     if endpoint := _option(options, _ENDPOINT):
         if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
             raise ValueError("options: endpoint must be a URL such as https://host:9000")
         _check_names_bucket(endpoint, urlsplit(url).netloc, options)
         client.setdefault("allow_http", endpoint.startswith("http://"))
-    return _store(url, options | {"client_options": client, "retry_config": {"max_retries": retries}})
+    options["retry_config"] = {"max_retries": retries}
+    if authorities := read_authorities(url, ca_file):
+        try:
+            return _store(url, options | {"client_options": {**client, "root_certificate": authorities}})
+        except BaseError:
+            if ca_file:  # The environment's file may be meant for programs that accept more certificates.
+                raise
+    return _store(url, options | {"client_options": client})
 
 
 def _check_names_bucket(endpoint: str, bucket: str, options: Mapping[str, Any]) -> None:

@@ -89,8 +89,11 @@ async def test_the_fault_of_a_connection_is_named(opened):
         await opened(URL, endpoint, KEYS).get("a")
 
 
-@pytest.mark.parametrize(("name", "reason"), [("absent", "cannot read"), ("keys", "no certificate")])
+@pytest.mark.parametrize(
+    ("name", "reason"), [("absent", "cannot read"), ("keys", "no certificate"), ("malformed", "certificate")]
+)
 async def test_an_unusable_ca_file_is_refused_only_as_an_option(name, reason, opened, tmp_path, monkeypatch):
+    (tmp_path / "malformed").write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
     monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / name))
     with stand_in() as (endpoint, _):
         await opened(URL, endpoint, KEYS).put("a", b"x")
