@@ -82,7 +82,7 @@ class LateSearch:
             if not all(map(self._is_examined, end := rest[-PROBE_OFFSETS:])):
                 yield end
             return
-        if rest and not self._is_examined((end := rest[-END_OFFSETS:])[0]):
+        if not all(map(self._is_examined, end := rest[-END_OFFSETS:])):
             yield end
         starts = [int(len(rest) * ((0.5 + each * _GOLDEN_RATIO) % 1)) for each in range(SPREAD_PROBES)]
         for start in (-2, *starts):  # The very last offset may be a transaction's marker.

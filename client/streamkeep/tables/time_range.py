@@ -18,6 +18,8 @@ from streamkeep_common.limits import KIB
 _PROBE_BUFFER_BYTES = 64 * KIB
 _WINDOW_BYTES = SAMPLE_BYTES // 16
 """The most that is read of one window of all partitions together, apart from a batch of each."""
+_MAX_OVERRUN = 10_000
+"""How many offsets after a window are examined too, if they have arrived in its last batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class CutOff:
 
     def __init__(self, times: TimeRange, rest: Ranges, *, is_compacted: bool) -> None:
         self.records_sampled = 0
-        self._times, self._is_compacted = times, is_compacted
+        self._times, self._rest, self._is_compacted = times, rest, is_compacted
         self._searches = late_searches(rest, times.until_ms or 0)
         self._failure: StreamkeepError | None = None
 
@@ -66,13 +68,20 @@ class CutOff:
 
     def _read(self, client: Client, reader: RangeReader, windows: Ranges) -> None:
         sizes, share_bytes = Counter[TopicPartition](), _WINDOW_BYTES // len(windows)
+        ranges = {
+            at: range(it.start, min(it.stop + _MAX_OVERRUN, self._rest[at].stop))
+            for at, it in windows.items()
+        }
+        done: set[TopicPartition] = set()
         for batches in reader.read(
-            client, windows, has_enough=lambda at: sizes[at] >= share_bytes, buffer_bytes=_PROBE_BUFFER_BYTES
+            client, ranges, has_enough=lambda at: at in done, buffer_bytes=_PROBE_BUFFER_BYTES
         ):
             for batch in batches:
-                self._searches[batch.topic_partition].add(batch.offsets, batch.timestamps_ms)
-                sizes[batch.topic_partition] += value_bytes(batch)
+                self._searches[at := batch.topic_partition].add(batch.offsets, batch.timestamps_ms)
+                sizes[at] += value_bytes(batch)
                 self.records_sampled += len(batch)
+                if sizes[at] >= share_bytes or batch.offsets[-1] >= windows[at][-1]:
+                    done.add(at)
 
     def notices(self, partitions: Container[TopicPartition]) -> Iterator[Notice]:
         """Yield the warnings for a read of these partitions."""

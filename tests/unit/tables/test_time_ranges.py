@@ -57,3 +57,12 @@ def test_records_after_the_bound_that_cannot_be_read_do_not_fail_the_query(clust
     monkeypatch.setattr(CutOff, "_read", fail)
     found, (notice,) = count(client, topic_with(cluster, client, [1, 2]), until=2)
     assert found == 1 and "could not be checked" in notice and "the bucket is down" in notice
+
+
+def test_a_batch_after_the_bound_is_fetched_once_and_examined_to_its_end(cluster, client, monkeypatch):
+    topic, fetched, read = cluster.topic(partitions=15, settings=KEEP_FOREVER), [], CutOff._read
+    for partition in range(15):
+        put(client, topic, [b"{}"] * 2_048, partition=partition, timestamps_ms=[START_MS + 5] * 2_048)
+    monkeypatch.setattr(CutOff, "_read", lambda *given: (fetched.extend(given[-1]), read(*given)))
+    table = TopicTable(client, topic, until=START_MS)
+    assert (len(fetched), table.stats.records_sampled) == (15, 15 * 2_048)
