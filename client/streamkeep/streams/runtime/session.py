@@ -32,6 +32,7 @@ from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copi
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, TransactionAbortedError
+from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
 _logger = get_logger(__name__)
@@ -249,7 +250,7 @@ class Session:
         For each state store that changed, return the changelog offset after its changes. That offset is 0 for
         in-memory stores, which do not track it.
         """
-        commit.offsets = self._sources.marked(commit.offsets)
+        commit.offsets = self._fitted(self._sources.marked(commit.offsets))
         if self._transactional is None:
             await self.write_ahead(commit.writes)
         while self._unacknowledged:
@@ -270,7 +271,7 @@ class Session:
                     if write.topic in self._repartitions.topics and write.partition is not None
                 }
                 marks = await self._repartitions.marks(repartitioned)
-                offsets = (
+                offsets = self._fitted(
                     commit.offsets if self._marks is None else self._marks.marked(commit.offsets, written)
                 )
                 transaction.commit_offsets(self._consumer, offsets)
@@ -281,6 +282,21 @@ class Session:
             each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartitions.topics
         }
         return [0] * len(state) if self.environment.options.store == "memory" else ends
+
+    def _fitted(
+        self, offsets: Mapping[TopicPartition, CommittedOffset]
+    ) -> dict[TopicPartition, CommittedOffset]:
+        """Leave the digests of the joins' own functions out of metadata that is too large, as with dozens of
+        joins in one task. Each start then warns that those joins keep their results. A table's aggregate
+        cannot do without them, because queries wait for them.
+        """
+        fitted, steps = dict(offsets), self.deployment.layout.graph.steps
+        for each, at in offsets.items():
+            is_too_large = len(at.metadata.encode()) > MAX_OFFSET_METADATA_BYTES
+            if is_too_large and all(step.role is not Role.GROUP for step in steps):
+                metadata = msgspec.json.encode(msgspec.json.decode(at.metadata) | {"code": {}})
+                fitted[each] = at._replace(metadata=metadata.decode())
+        return fitted
 
     async def _end_of(self, sent: Deliveries) -> int:
         """Wait for records of one partition to be acknowledged, and return an offset after them."""
