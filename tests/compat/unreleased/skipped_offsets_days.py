@@ -1,8 +1,9 @@
 """A mirror that remembers the offsets which its source's failover has skipped, on two days.
 
-    python gap_days.py monday|tuesday EAST WEST KAFKA
+    python skipped_offsets_days.py monday|tuesday EAST WEST KAFKA
 
 The release ran Monday. Tuesday checks what Monday left, and continues from there.
+It must run after registry_days.py, because a new registry starts at a random id after a failover.
 """
 
 import asyncio
@@ -13,7 +14,12 @@ from streamkeep import Admin, Producer
 from streamkeep.mirror import Endpoint, LinkConfig, run_link
 
 DAY, EAST, WEST, KAFKA = sys.argv[1:]
-COPIED = {"name": "spare", "topics": ("parcels", "packing.dead"), "groups": ("packing",)}
+COPIED = {
+    "name": "spare",
+    "topics": ("crates", "packing.dead"),
+    "exclude_topics": ("__schemas",),
+    "groups": ("packing",),
+}
 TO_EAST = LinkConfig(source=Endpoint(WEST), destination=Endpoint(EAST), **COPIED)
 TO_WEST = LinkConfig(source=Endpoint(EAST), destination=Endpoint(WEST), **COPIED)
 
@@ -21,7 +27,7 @@ TO_WEST = LinkConfig(source=Endpoint(EAST), destination=Endpoint(WEST), **COPIED
 async def send_three(bootstrap):
     async with Producer(bootstrap) as producer:
         for _ in range(3):
-            await producer.send_and_wait("parcels", b"parcel")
+            await producer.send_and_wait("crates", b"crate")
 
 
 @asynccontextmanager
@@ -50,7 +56,7 @@ async def backlog(admin):
 async def monday(east, west):
     for topic in TO_EAST.topics:
         await west.create_topic(topic, partitions=1, settings={"retention_ms": -1})
-    await west.create_queue("packing", "parcels")
+    await west.create_queue("packing", "crates")
     await send_three(WEST)
     async with mirroring(TO_EAST, east):
         pass
