@@ -8,7 +8,7 @@ import pytest
 
 from streamctl.reports.queues import QueueView, findings
 from streamctl.reports.workloads import of_queue
-from streamkeep import Postpone, Retry
+from streamkeep import Postpone, Reject, Retry
 from streamkeep_broker.groups.queues import hosted, redefinition, state
 from tests.simulated.queues.test_active_jobs import reported
 from tests.simulated.queues.test_redefinition import restart
@@ -166,3 +166,30 @@ def test_redriven_jobs_do_not_run_before_a_due_time_that_is_now_acceptable(are_l
 
     monkeypatch.setattr("streamkeep.queues.demand.MAX_HELD", 8)  # a fifth of the limit, as in production
     on_cluster(story, settings={"retention_ms": "30s", "retain_for": "sink"})
+
+
+@pytest.mark.parametrize("wait", [Retry, Postpone])
+def test_a_redriven_job_that_waits_holds_up_no_other_in_a_half_full_queue(wait, monkeypatch):
+    async def story(world):
+        done, is_mended = [], False
+
+        async def handle(job):
+            if job.value == b"other":
+                raise Retry(after_ms=3_600_000 + 1_000 * job.offset)
+            if not is_mended:
+                raise Reject
+            if job.value == b"0":
+                raise wait(after_ms=3_600_000)
+            done.append(job.value)
+
+        async with world.working(handle):
+            await world.send(numbered(100))
+            await world.described(lambda info: info.dead == 100)
+            await world.send([b"other"] * 24)
+            await world.described(lambda info: info.waiting == 24 and info.is_near_limit)
+            is_mended = True
+            await world.admin.redrive_queue("q")
+            await world.until(lambda: len(done) == 99, within_s=60)
+
+    monkeypatch.setattr("streamkeep.queues.demand.MAX_HELD", 8)
+    on_cluster(story)

@@ -705,8 +705,7 @@ class Dispatcher:
     @property
     def _has_room_for_letters(self) -> bool:
         """Redriven jobs for later cannot sleep, so a large redrive leaves half the queue to the others."""
-        first, cursor = self.state.first(DEAD_LETTERS), self.state.cursors[DEAD_LETTERS].offset
-        return first is None or 4 * (cursor - first.start) < self._limits.ranges or not self.is_near_limit
+        return 4 * self.state.redriven < self._limits.ranges or not self.is_near_limit
 
     def _pass_markers(self, turn: Turn, records: Records, partition: int) -> None:
         """Pass the markers and aborted batches at the read position, so that they do not count as lag."""

@@ -21,6 +21,7 @@ from operator import add, sub
 from typing import NamedTuple
 
 from streamkeep_broker.groups.queues.spans import Span, SpanId, decode_span
+from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import QueueChange, QueuePace
 
 WAITING = 0
@@ -160,6 +161,8 @@ class QueueState:
         self.records: Counter[int] = Counter()
         """The number of unfinished records for each value of `Range.state`."""
         # The key is a `Range.state`, so records that are not leased count under a constant such as WAITING.
+        self.redriven = 0
+        """How many of those records are dead letters."""
         self.suspects: Counter[int] = Counter()
         """Counts the records that are suspected of crashing workers, by the member that has leased them."""
         self.heads: dict[tuple[int, int], int] = {}
@@ -305,6 +308,8 @@ class QueueState:
         partition, start, end, state, _, _, time_ms, key, history, _ = each
         self.range_count += sign
         self.records[state] += sign * (end - start)
+        if partition == DEAD_LETTERS:
+            self.redriven += sign * (end - start)
         if history is not NO_HISTORY and history.is_suspect:
             self.suspects[state] += sign * (end - start)
         if sign < 0:
