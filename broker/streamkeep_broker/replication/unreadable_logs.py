@@ -9,6 +9,7 @@ import asyncio
 import logging
 from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from streamkeep_broker.log.background.heavy_work import WorkEndedError
 from streamkeep_broker.log.background.scrubber import FoundDamage
@@ -21,8 +22,18 @@ from streamkeep_common.seams import Clock
 FIRST_PAUSE_S = 0.25
 """Within this time, a log that other replicas have is usually emptied, and needs no scan."""
 PAUSE_S = 2.0
+RESCAN_S, MAX_RESCAN_S = 30.0, 3_600.0
+"""A read error can pass, and a file can be put back. So damage is read again, after pauses that double."""
 
 _logger = logging.getLogger(__name__)
+
+
+class _Scan(NamedTuple):
+    """What a scan found, when it ended, and how long the next one waits."""
+
+    damage: FoundDamage
+    ended_s: float
+    pause_s: float
 
 
 @dataclass
@@ -31,8 +42,8 @@ class UnreadableLogs:
 
     logs: LogManager
     clock: Clock
-    _suspects: dict[PartitionLog, FoundDamage | None] = field(default_factory=dict)
-    """Each with what its last scan found, if one has ended."""
+    _suspects: dict[PartitionLog, _Scan | None] = field(default_factory=dict)
+    """Each with its last scan, if one has ended."""
     _has_suspects: asyncio.Event = field(default_factory=asyncio.Event)
 
     def __contains__(self, log: object) -> bool:
@@ -68,18 +79,22 @@ class UnreadableLogs:
         if self.logs.get(*log.key) is not log or log.defects:
             del self._suspects[log]
             return
-        known, offset = self._suspects[log], _only_on_disk_from(log)
+        last, offset, pause_s = self._suspects[log], _only_on_disk_from(log), RESCAN_S
         if log.is_suspended or self.logs.directory_of(log).is_offline:
             return
-        if known is not None and offset <= known.offset and log.still_has(known.segments):
-            return
+        if last is not None and offset <= last.damage.offset and log.still_has(last.damage.segments):
+            if self.clock.monotonic() < last.ended_s + last.pause_s:
+                return
+            offset, pause_s = last.damage.offset, min(2 * last.pause_s, MAX_RESCAN_S)
         write_note = partial(write_damage_note, self.logs.disk, log.path / IN_LOG)
         await log.run(partial(write_note, {"the log may be corrupt from this offset on": offset}))
-        found = self._suspects[log] = await self.logs.scrubber.find_damage(log, offset, rate_bytes=-1)
+        found = await self.logs.scrubber.find_damage(log, offset, rate_bytes=-1)
         if found is None:
             await log.run(partial(write_note, {}))
             del self._suspects[log]
-        elif known is None:
+            return
+        self._suspects[log] = _Scan(found, self.clock.monotonic(), pause_s)
+        if last is None:
             log.owner.log_damaged(found.reason)
 
 

@@ -9,6 +9,7 @@ import pytest
 from streamctl.cluster import Cluster
 from streamctl.reports.health import check_health
 from streamkeep.errors import CorruptLogError
+from streamkeep_broker.replication.unreadable_logs import RESCAN_S
 from streamkeep_broker.tier.audit import AUDIT_S
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_common.seams.bucket import archived_object
@@ -206,6 +207,27 @@ async def test_a_corrupt_last_copy_on_disk_is_reported_after_a_restart_until_it_
     await asyncio.sleep(5)
     assert "records-unreadable" not in await health(world)
     world.damaged.clear()
+
+
+@pytest.mark.parametrize("fault", ["a flipped bit", "a bad sector"])
+def test_a_corrupt_last_copy_is_reported_until_it_can_be_read_again(fault):
+    async def story(world):
+        segment = await corrupt_the_only_replica(world, "off", fault)
+        disk = world.cluster.brokers[world.leader(T)].disk
+        with pytest.raises((CorruptLogError, TimeoutError)):  # a consumer retries after a read error
+            await asyncio.wait_for(world.read(T), 5)
+        await asyncio.sleep(RESCAN_S + 5)
+        assert "records-unreadable" in await health(world)
+        if fault == "a bad sector":
+            disk.heal()
+        else:
+            disk.flip_bit(segment.path, 150, 0)
+        await asyncio.sleep(2 * RESCAN_S + 5)
+        assert "records-unreadable" not in await health(world)
+        await world.read_all(T)
+        world.damaged.clear()
+
+    play(story)
 
 
 @scene
