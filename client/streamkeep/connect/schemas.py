@@ -152,7 +152,12 @@ class SchemaDecoder:
 
 
 def schema_decoder(
-    sink: object, context: Context, hidden: Collection[str] = (), *, learns_origins: bool = False
+    sink: object,
+    context: Context,
+    hidden: Collection[str] = (),
+    *,
+    learns_origins: bool = False,
+    may_keep_symbols: bool = True,
 ) -> SchemaDecoder | None:
     """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused.
 
@@ -184,9 +189,8 @@ def schema_decoder(
     except (ModuleNotFoundError, ValueError) as error:
         raise Refused(f"setting 'schema_registry': {error}") from None
     # A file holds any symbol, but a database's column may accept only those of the newest version.
-    return SchemaDecoder(
-        reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=isinstance(sink, PlannedSink)
-    )
+    keeps_symbols = may_keep_symbols and isinstance(sink, PlannedSink)
+    return SchemaDecoder(reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=keeps_symbols)
 
 
 async def check_registry(sink: RegistrySettings, context: Context) -> None:

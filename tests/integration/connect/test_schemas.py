@@ -10,6 +10,7 @@ import pytest
 
 from streamkeep import Producer
 from streamkeep.connect import Refused, schemas, testing
+from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry import RegistrySerializer
 from tests.connectors.sql.delivery import SqliteFile
@@ -58,6 +59,37 @@ async def test_parquet_has_the_types_of_the_schema(cluster, registry, sink, tmp_
     (row,) = pq.ParquetFile(file).read(["_key", *sales.FIELDS]).to_pylist()
     at = datetime(2024, 3, 25, 8, tzinfo=UTC)
     assert list(row.values()) == ["tea", "007", Decimal(sales.PRICE), at, b"\0\xff", ["a"]]
+
+
+@pytest.mark.parametrize(("is_upgrade", "expected"), [(True, "UNKNOWN"), (False, "HELD")])
+async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_folder(
+    cluster, registry, sink, tmp_path, monkeypatch, is_upgrade, expected
+):
+    def order(*symbols):
+        status = {"type": "enum", "name": "Status", "symbols": ["UNKNOWN", *symbols], "default": "UNKNOWN"}
+        return {"type": "record", "name": "Order", "fields": [{"name": "status", "type": status}]}
+
+    async def store_layout_of_0_6(runtime, _factory):
+        layout = {"config": {"url": str(tmp_path), "partition_by": ["status"]}, "transform": []}
+        await runtime.offsets.write({("layouts", "earlier"): layout})
+        return "earlier"
+
+    async def store_and_fail(*arguments):
+        await store(*arguments)
+        raise Refused("interrupted")
+
+    value = RegistrySerializer(registry.url, "held", order("HELD")).encode({"status": "HELD"})
+    registry.add("held", order())
+    definition = await sink("objects", [(None, value)], url=str(tmp_path), partition_by=["status"])
+    store = SinkWriter._store
+    with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
+        patch.setattr(SinkWriter, "_store", store_and_fail)
+        if is_upgrade:
+            patch.setattr("streamkeep.connect.tasks.sink._store_layout", store_layout_of_0_6)
+            patch.setattr(schemas, "PlannedSink", ())
+        await testing.run_once(cluster.bootstrap, definition)
+    await testing.run_once(cluster.bootstrap, definition)
+    assert [each.parent.name for each in tmp_path.rglob("*.parquet")] == [f"status={expected}"]
 
 
 async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, registry, sink, tmp_path):

@@ -302,11 +302,11 @@ class SinkRun:
                     await self._commit(buffer, self._writer.written_end, self._metadata)
                 raise
         else:
-            factory = await _with_layout(self._runtime, self._factory, plan.layout)
+            factory, keeps_symbols = await _with_layout(self._runtime, self._factory, plan.layout)
             async with aclosing(
                 SinkWriter(factory, self._progress, self._dead_letters, self._fields)
             ) as writer:
-                await writer.open()
+                await writer.open(may_keep_symbols=keeps_symbols)
                 await writer.write(span, buffer.take(span), commit_plan)
         await self._commit(buffer, span.end, self._metadata)
         buffer.start, buffer.plan = span.end, None
@@ -335,14 +335,17 @@ async def _store_layout(runtime: Runtime, factory: Factory) -> str:
     # References such as `${env:NAME}` are saved unresolved, so no secret is stored.
     names, definition = _layout_settings(factory), factory.definition
     config = {name: value for name, value in definition.config.items() if name in names}
-    layout = {"config": config, "transform": definition.transform}
+    layout: dict[str, object] = {"config": config, "transform": definition.transform}
+    if "schema_registry" in definition.config:
+        layout["keeps_symbols"] = True
     digest = hashlib.sha256(json.dumps(layout).encode()).hexdigest()[:32]
     await runtime.offsets.write({(_LAYOUTS, digest): layout})
     return digest
 
 
-async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> Factory:
-    """Return a connector factory with the file settings and transforms that an interrupted write used.
+async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> tuple[Factory, bool]:
+    """Return a connector factory with the file settings and transforms that an interrupted write used, and
+    whether it kept retired Avro symbols. Releases before 0.7.0 did not, and a symbol can name a folder.
 
     `digest` is the hash under which they were saved in the offsets topic.
     """
@@ -353,9 +356,8 @@ async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> Facto
         )
     names, definition = _layout_settings(factory), factory.definition
     current = {name: value for name, value in definition.config.items() if name not in names}
-    return runtime.factory(
-        replace(definition, config=current | layout["config"], transform=layout["transform"])
-    )
+    earlier = replace(definition, config=current | layout["config"], transform=layout["transform"])
+    return runtime.factory(earlier), layout.get("keeps_symbols", False)
 
 
 def _layout_settings(factory: Factory) -> set[str]:

@@ -50,11 +50,15 @@ class SinkWriter:
         self.written_end = 0
         """The offset up to which a plain Sink has taken the current range, which may be written in parts."""
 
-    async def open(self) -> None:
+    async def open(self, *, may_keep_symbols: bool = True) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
         rules = FieldRules(self._factory.transforms)
         self._decoder = self._decoder or schema_decoder(
-            self.sink, self._progress.context, rules.hidden, learns_origins=bool(rules.hidden or rules.kept)
+            self.sink,
+            self._progress.context,
+            rules.hidden,
+            learns_origins=bool(rules.hidden or rules.kept),
+            may_keep_symbols=may_keep_symbols,
         )
 
     async def aclose(self) -> None:
