@@ -134,6 +134,17 @@ def test_rows_that_were_lost_but_not_deleted_keep_their_results(shop, caplog, st
     assert not deleted(shop) and not has_notes(shop) and "need not be a deleted one" in caplog.text
 
 
+@pytest.mark.parametrize(("is_trimmed", "gone"), [(True, []), (False, ["a", "d"])])
+def test_a_new_source_deletes_results_only_if_it_has_all_its_records(shop, is_trimmed, gone):
+    stock(shop, lambda it: it.table("orders").map(abs).to(it.out))
+    shop.reset()
+    shop.send("customers", a=None, d=None)
+    if is_trimmed:
+        shop.trim("customers")
+    shop.run(lambda it: it.table("customers").map(abs).to(it.out))
+    assert deleted(shop) == gone
+
+
 def test_the_note_of_an_earlier_reset_deletes_no_row_that_a_later_one_keeps(shop):
     stock(shop, joining())
     shop.trim("orders")

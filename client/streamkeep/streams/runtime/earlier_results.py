@@ -43,6 +43,8 @@ class Note(msgspec.Struct):
     """The changelogs that the reset deletes. If one of them is still in use, the reset was interrupted."""
     origins: dict[str, bytes] = {}
     """The origin ids of the source topics that are read again."""
+    sources: list[str] = []
+    """All source topics of the table before the reset. The next run may have others."""
 
 
 class LiveKeys:
@@ -150,7 +152,8 @@ async def note_results(client: Client, app: str, about: About, steps: Collection
             await check_whole(client, origins)
             changelogs = {name: each for name, each in about.internal.items() if name in output.changelogs}
             note = await _new_note(client, app, topic, changelogs, dropped)
-            await _write(client, app, topic, msgspec.structs.replace(note, origins=origins))
+            note = msgspec.structs.replace(note, origins=origins, sources=output.sources)
+            await _write(client, app, topic, note)
         except StreamkeepError as error:
             warn_of_kept_results(topic, error)
             if await topic_ids(

@@ -24,6 +24,7 @@ from streamkeep.streams.runtime.earlier_results import (
     Note,
     check_whole,
     notes_topic,
+    origin_ids,
     read_notes,
     topic_ids,
     warn_of_kept_results,
@@ -136,8 +137,9 @@ class StaleResults:
                 await self._client.clock.sleep(_POLL_S)
 
     async def _find_in(self, sink: Step, note: Note) -> None:
+        added = {each.topic for each in sink.upstream() if each.role is Role.SOURCE} - {*note.sources}
         try:
-            await check_whole(self._client, note.origins)
+            await check_whole(self._client, await origin_ids(self._client, sorted(added)) | note.origins)
         except StateError as error:
             warn_of_kept_results(sink.topic, error)
             return
