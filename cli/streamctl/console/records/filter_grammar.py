@@ -56,7 +56,8 @@ def single_comparison(text: str) -> Comparison | None:
         return None
     path, sign, value = map(str.strip, parts)
     kinds = [each.lastgroup for each in _TOKEN.finditer(value)]
-    if not path or not (sign.startswith("=") or kinds == ["quoted"] or set(kinds) == {"word"}):
+    is_plain = kinds == ["quoted"] or set(kinds) == {"word"} or (not kinds and sign in ("!=", "<>"))
+    if not path or not (sign.startswith("=") or is_plain):
         return None
     is_quoted = len(value) > 1 and value[0] == value[-1] in "\"'"
     return Comparison(path, sign, value[1:-1] if is_quoted else value, is_quoted)

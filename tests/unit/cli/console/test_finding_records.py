@@ -115,6 +115,12 @@ def test_the_condition_that_sql_names_is_a_filter_for_any_value(value):
     assert not condition.unreadable
 
 
+@pytest.mark.parametrize("text", ["title!=", "title<>"])
+def test_not_equal_without_a_value_finds_what_is_not_empty(text):
+    condition = FieldCondition(text)
+    assert condition.search(b'{"title": "a"}') and not condition.search(b'{"title": ""}')
+
+
 def test_one_comparison_needs_no_quotes_around_its_field():
     assert FieldCondition("price (EUR)>5").search(b'{"price (EUR)": 6}')
 
