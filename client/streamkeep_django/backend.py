@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from django.apps import apps
@@ -59,7 +59,7 @@ class TaskBackend(BaseTaskBackend):
         except TypeError as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS'] is invalid: {error}") from None
 
-    @property
+    @cached_property
     def supports_get_result(self) -> bool:
         return stores_results()
 

@@ -102,6 +102,16 @@ refuse.enqueue()
     assert [each["error.cause"] for each in project.letters()] == [b"rejected"]
 
 
+def test_a_subclass_can_assign_what_the_backend_supports(project):
+    program = """
+from django.tasks import task_backends
+for name in ("defer", "async_task", "priority", "get_result"):
+    setattr(task_backends["default"], f"supports_{name}", True)
+print(task_backends["default"].supports_get_result)
+"""
+    assert project.run(program).strip() == "True"
+
+
 def test_a_task_that_raises_is_retried_under_its_id_and_then_becomes_a_dead_letter(project):
     lucky, unlucky = project.run("for n in (2, 9): print(succeed_at.enqueue(n).id)").split()
     project.work()
