@@ -63,7 +63,7 @@ async def test_parquet_has_the_types_of_the_schema(cluster, registry, sink, tmp_
 
 @pytest.mark.parametrize(("is_upgrade", "expected"), [(True, "UNKNOWN"), (False, "HELD")])
 async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_folder(
-    cluster, registry, sink, tmp_path, monkeypatch, is_upgrade, expected
+    cluster, registry, sink, tmp_path, monkeypatch, *, is_upgrade, expected
 ):
     def order(*symbols):
         status = {"type": "enum", "name": "Status", "symbols": ["UNKNOWN", *symbols], "default": "UNKNOWN"}
