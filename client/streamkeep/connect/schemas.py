@@ -59,7 +59,9 @@ class SchemaDecoder:
     It raises Rejected only if the record is at fault, and SchemaRegistryError if the registry is.
     """
 
-    def __init__(self, reader: JsonReader, *, decodes_keys: bool, keeps_symbols: bool = False) -> None:
+    def __init__(
+        self, reader: JsonReader, *, decodes_keys: bool, keeps_symbols: Collection[str] = ("PROTOBUF",)
+    ) -> None:
         self._keeps_symbols = keeps_symbols
         self._reader = reader
         self._decodes_keys = decodes_keys
@@ -188,9 +190,12 @@ def schema_decoder(
         )
     except (ModuleNotFoundError, ValueError) as error:
         raise Refused(f"setting 'schema_registry': {error}") from None
-    # A file holds any symbol, but a database's column may accept only those of the newest version.
-    keeps_symbols = may_keep_symbols and isinstance(sink, PlannedSink)
-    return SchemaDecoder(reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=keeps_symbols)
+    # A file holds any symbol, but a database's column may accept only those of the newest version. Only Avro
+    # has a default to write there instead.
+    formats = ("AVRO", "PROTOBUF") if isinstance(sink, PlannedSink) else ("PROTOBUF",)
+    return SchemaDecoder(
+        reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=formats if may_keep_symbols else ()
+    )
 
 
 async def check_registry(sink: RegistrySettings, context: Context) -> None:

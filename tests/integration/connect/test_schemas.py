@@ -12,11 +12,11 @@ from streamkeep import Producer
 from streamkeep.connect import Refused, schemas, testing
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.serializers import SchemaRegistryError
-from streamkeep.serializers.registry import RegistrySerializer
+from streamkeep.serializers.registry import RegistrySerializer, protobuf_resolving
 from tests.connectors.sql.delivery import SqliteFile
 from tests.support import sales
 from tests.support.cli.connect import Operator
-from tests.support.schema_registry import MockRegistry
+from tests.support.schema_registry import MockRegistry, compiled_protobuf
 
 
 @pytest.fixture
@@ -61,14 +61,20 @@ async def test_parquet_has_the_types_of_the_schema(cluster, registry, sink, tmp_
     assert list(row.values()) == ["tea", "007", Decimal(sales.PRICE), at, b"\0\xff", ["a"]]
 
 
-@pytest.mark.parametrize(("is_upgrade", "expected"), [(True, "UNKNOWN"), (False, "HELD")])
-async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_folder(
-    cluster, registry, sink, tmp_path, monkeypatch, *, is_upgrade, expected
-):
-    def order(*symbols):
-        status = {"type": "enum", "name": "Status", "symbols": ["UNKNOWN", *symbols], "default": "UNKNOWN"}
-        return {"type": "record", "name": "Order", "fields": [{"name": "status", "type": status}]}
+def order_with(kind, *symbols):
+    if kind == "PROTOBUF":
+        values = "".join(f"{name} = {number};" for number, name in enumerate(["UNKNOWN", *symbols]))
+        enum = f"enum Status {{ {values} }}"
+        return compiled_protobuf(f'syntax = "proto3"; message Order {{ Status status = 1; }} {enum}')
+    status = {"type": "enum", "name": "Status", "symbols": ["UNKNOWN", *symbols], "default": "UNKNOWN"}
+    return {"type": "record", "name": "Order", "fields": [{"name": "status", "type": status}]}
 
+
+@pytest.mark.parametrize("is_upgrade", [True, False])
+@pytest.mark.parametrize(("kind", "earlier_form"), [("AVRO", "UNKNOWN"), ("PROTOBUF", "1")])
+async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_folder(
+    cluster, registry, sink, tmp_path, monkeypatch, *, is_upgrade, kind, earlier_form
+):
     async def store_layout_of_0_6(runtime, _factory):
         layout = {"config": {"url": str(tmp_path), "partition_by": ["status"]}, "transform": []}
         await runtime.offsets.write({("layouts", "earlier"): layout})
@@ -78,8 +84,9 @@ async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_
         await store(*arguments)
         raise Refused("interrupted")
 
-    value = RegistrySerializer(registry.url, "held", order("HELD")).encode({"status": "HELD"})
-    registry.add("held", order())
+    schema_id = registry.add("held", order_with(kind, "HELD"), kind)
+    value = b"\0" + schema_id.to_bytes(4) + {"AVRO": b"\x02", "PROTOBUF": b"\0\x08\x01"}[kind]
+    registry.add("held", order_with(kind), kind)
     definition = await sink("objects", [(None, value)], url=str(tmp_path), partition_by=["status"])
     store = SinkWriter._store
     with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
@@ -87,8 +94,10 @@ async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_
         if is_upgrade:
             patch.setattr("streamkeep.connect.tasks.sink._store_layout", store_layout_of_0_6)
             patch.setattr(schemas, "PlannedSink", ())
+            patch.setattr(protobuf_resolving, "_fields_with_dropped_symbols", lambda *_: [])
         await testing.run_once(cluster.bootstrap, definition)
     await testing.run_once(cluster.bootstrap, definition)
+    expected = earlier_form if is_upgrade else "HELD"
     assert [each.parent.name for each in tmp_path.rglob("*.parquet")] == [f"status={expected}"]
 
 

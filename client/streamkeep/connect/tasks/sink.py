@@ -345,7 +345,7 @@ async def _store_layout(runtime: Runtime, factory: Factory) -> str:
 
 async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> tuple[Factory, bool]:
     """Return a connector factory with the file settings and transforms that an interrupted write used, and
-    whether it kept retired Avro symbols. Releases before 0.7.0 did not, and a symbol can name a folder.
+    whether it kept retired enum symbols. Releases before 0.7.0 did not, and a symbol can name a folder.
 
     `digest` is the hash under which they were saved in the offsets topic.
     """

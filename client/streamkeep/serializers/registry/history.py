@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from streamkeep._schema_formats.avro.resolution import reading_branch
@@ -16,6 +17,8 @@ from streamkeep.serializers.registry.formats import DescriptorFormat
 from streamkeep.serializers.registry.protobuf_resolving import later_changes, later_json, later_typed
 
 T = TypeVar("T")
+
+ENUM_FORMATS = ("AVRO", "PROTOBUF")
 
 _MAX_SUBJECTS = 20
 
@@ -52,8 +55,9 @@ class History:
     """Finds the newest version for the schemas of a topic's keys or values, as `part` says.
 
     `warn` is told once of each schema whose records keep their own form although there is a newer one.
-    A `version` counts as the newest, even if it has been deleted. Without `keeps_symbols`, an Avro
-    symbol that the newest version lacks becomes the enum's default, and `warn` is told once.
+    A `version` counts as the newest, even if it has been deleted. An enum's symbol that the newest version
+    lacks stays as it was written in the formats of `keeps_symbols`. Otherwise Protobuf's becomes its number,
+    and Avro's the enum's default, of which `warn` is told once.
     """
 
     def __init__(
@@ -64,7 +68,7 @@ class History:
         warn: Callable[[str], None],
         version: int | None = None,
         *,
-        keeps_symbols: bool = True,
+        keeps_symbols: Container[str] = ENUM_FORMATS,
     ) -> None:
         self._keeps_symbols = keeps_symbols
         self._replaced_symbols: set[tuple[str, str]] = set()
@@ -126,8 +130,8 @@ class History:
 
             return read
 
-        plain = own_reader(own)
-        if (resolved := _resolved_reader(own, newest, self._retired)) is None:
+        plain, keeps_symbols = own_reader(own), "PROTOBUF" in self._keeps_symbols
+        if (resolved := _resolved_reader(own, newest, self._retired, keeps_symbols=keeps_symbols)) is None:
             return plain
         return resolved._replace(
             decode=attempt(resolved.decode, plain.decode),
@@ -136,7 +140,7 @@ class History:
         )
 
     def _retired(self, enum: str, symbol: str, default: str) -> str:
-        if self._keeps_symbols:
+        if "AVRO" in self._keeps_symbols:
             return symbol
         if (enum, symbol) not in self._replaced_symbols:
             self._replaced_symbols.add((enum, symbol))
@@ -158,8 +162,11 @@ class History:
         return usual or [each for each in places if each.subject.startswith(f"{self._topic}-")] or places
 
 
-def _resolved_reader(own: Any, newest: Any, retired: Retired) -> Reader | None:
-    """Return None if the newest version is about something else, as in a subject with several types."""
+def _resolved_reader(own: Any, newest: Any, retired: Retired, *, keeps_symbols: bool) -> Reader | None:
+    """Return None if the newest version is about something else, as in a subject with several types.
+
+    `retired` decides on the symbols that Avro's newest version lacks, and `keeps_symbols` on Protobuf's.
+    """
     if isinstance(own, AvroFormat) and isinstance(newest, AvroFormat):
         is_related = own.type.kind == "union" or reading_branch(newest.type, own.type)
         return own_reader(own.following(newest, retired)) if is_related else None
@@ -174,4 +181,8 @@ def _resolved_reader(own: Any, newest: Any, retired: Retired) -> Reader | None:
         return read
 
     changes = reading(lambda old, later: later_changes(old.DESCRIPTOR, later), lambda _old: NO_CHANGES)
-    return Reader(reading(later_json, message_json), reading(later_typed, typed_message), changes=changes)
+    return Reader(
+        reading(partial(later_json, keeps_symbols=keeps_symbols), message_json),
+        reading(partial(later_typed, keeps_symbols=keeps_symbols), typed_message),
+        changes=changes,
+    )

@@ -6,7 +6,7 @@ Fields are matched by their numbers. No I/O.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
@@ -18,15 +18,19 @@ from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
 
 
-def later_json(old: Message, later: Any) -> Any:
-    """Like `message_json`, for the descriptor `later`. Raises ValueError if it cannot be resolved."""
-    return _with_dropped(message_json(_reparsed(old, later)), message_json(old), later, old.DESCRIPTOR)
+def later_json(old: Message, later: Any, *, keeps_symbols: bool = True) -> Any:
+    """Like `message_json`, for the descriptor `later`. Raises ValueError if it cannot be resolved.
+
+    Without `keeps_symbols`, a symbol that `later` lacks becomes its number.
+    """
+    new = message_json(_reparsed(old, later))
+    return _with_dropped(new, message_json(old), later, old.DESCRIPTOR, keeps_symbols=keeps_symbols)
 
 
-def later_typed(old: Message, later: Any) -> tuple[ColumnType, Any]:
+def later_typed(old: Message, later: Any, *, keeps_symbols: bool = True) -> tuple[ColumnType, Any]:
     """Like `typed_message`, for the descriptor `later`."""
     (new_type, new_value), (old_type, old_value) = typed_message(_reparsed(old, later)), typed_message(old)
-    value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR)
+    value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR, keeps_symbols=keeps_symbols)
     return _cached_type(new_type, old_type, later, old.DESCRIPTOR), value
 
 
@@ -85,19 +89,20 @@ def _merged(
     return merged
 
 
-def _with_dropped(new: Any, old: Any, later: Any, earlier: Any) -> Any:
+def _with_dropped(new: Any, old: Any, later: Any, earlier: Any, *, keeps_symbols: bool) -> Any:
     if later is None or earlier is None or later.file.package == "google.protobuf":
         return new
+    nested = partial(_with_dropped, keeps_symbols=keeps_symbols)
     if isinstance(new, list) and isinstance(old, list):
-        return [_with_dropped(*pair, later, earlier) for pair in zip(new, old, strict=True)]
+        return [nested(*pair, later, earlier) for pair in zip(new, old, strict=True)]
     if not (isinstance(new, dict) and isinstance(old, dict)):
         return new
     if later.GetOptions().map_entry:
         items = [each.fields_by_number[2].message_type for each in (later, earlier)]
-        return {key: _with_dropped(each, old.get(key), *items) for key, each in new.items()}
-    merged = _merged(new, old, later, earlier, _with_dropped)
+        return {key: nested(each, old.get(key), *items) for key, each in new.items()}
+    merged = _merged(new, old, later, earlier, nested)
     for old_name, name, symbols in _fields_with_dropped_symbols(later, earlier):
-        if old.get(old_name) is not None:
+        if keeps_symbols and old.get(old_name) is not None:
             merged[name] = _with_symbols(old[old_name], symbols)
     return merged
 

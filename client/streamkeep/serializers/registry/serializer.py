@@ -7,7 +7,7 @@ import json
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
 from os import PathLike
@@ -31,7 +31,7 @@ from streamkeep.serializers.registry.formats import (
     MessageFormat,
     parse_descriptor,
 )
-from streamkeep.serializers.registry.history import History, Reader, own_reader
+from streamkeep.serializers.registry.history import ENUM_FORMATS, History, Reader, own_reader
 from streamkeep_common.seams.real.clock import RealClock
 
 PREFIX_BYTES: Final = 5
@@ -187,7 +187,7 @@ class RegistrySerializer:
         warn: Callable[[str], None],
         version: int | None = None,
         *,
-        keeps_symbols: bool = True,
+        keeps_symbols: Container[str] = ENUM_FORMATS,
     ) -> Self:
         """Return a serializer that reads a topic's keys or values, as `part` says, with the names and the
         defaults of their subject's newest version, or of `version`. One with a reader's schema keeps to that.
