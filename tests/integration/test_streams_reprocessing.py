@@ -1,8 +1,15 @@
 """A reset to a time emits the open windows as an undisturbed run does, and repeats nothing else too early."""
 
+import asyncio
+
 import pytest
 
+from streamkeep._cluster.client import Client
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.blocking import Admin, Producer
 from streamkeep.streams import ProcessingError, daily, hopping, session, sliding, total, tumbling
+from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
+from streamkeep.streams.runtime.state_marks import group_offsets
 from tests.integration.test_streams_deployments import Shop, cluster, shop
 
 __all__ = ["cluster", "shop"]
@@ -11,6 +18,12 @@ __all__ = ["cluster", "shop"]
 def sell(shop, *times):
     for time in times:
         shop.send("orders", time, a=time)
+
+
+def delete_orders(shop, before):
+    with Admin(shop.bootstrap) as admin:
+        ends = admin.list_offsets({(shop.topic("orders"), each): "latest" for each in (0, 1)})
+        admin.delete_records({it: min(before, end.offset) for it, end in ends.values_or_raise().items()})
 
 
 def per_hundred(shop):
@@ -125,12 +138,75 @@ def test_open_windows_that_cannot_be_rebuilt_are_announced(shop, caplog):
     assert "still open are lost" in caplog.text and "reset to 1970-01-01T00:00:00.100Z" in caplog.text
 
 
-def test_records_that_an_open_window_has_lost_are_announced(shop, caplog):
-    sell(shop, 105)
-    shop.run(per_hundred, finish=False)
-    shop.trim("orders")
-    sell(shop, 125, 145)
-    shop.run(per_hundred, finish=False)
+@pytest.mark.parametrize("is_trimmed_after_reset", [False, True])
+@pytest.mark.parametrize(
+    ("windows", "first_whole"),
+    [
+        ([tumbling("100ms")], 200),
+        ([hopping("100ms", "10ms")], 130),
+        ([session("30ms")], 240),
+        ([tumbling("10ms"), tumbling("100ms")], 200),
+    ],
+)
+def test_an_open_window_whose_first_records_are_gone_is_left_out(
+    cluster, shop, caplog, *, windows, first_whole, is_trimmed_after_reset
+):
+    def version(shop):
+        stream = shop.orders()
+        for each in windows:
+            stream = stream.window(each).count()
+        stream.to(shop.out)
+
+    sell(shop, 105, 125, 135, 145, 165)
+    shop.run(version, finish=False)
+    earlier = len(shop.read())
+    steps = [lambda: delete_orders(shop, before=1), lambda: shop.reset(since_ms=140)]
+    for step in steps[::-1] if is_trimmed_after_reset else steps:
+        step()
+    sell(shop, 240)
+    shop.run(version)
+    sell(calm := Shop(cluster), 105, 125, 135, 145, 165, 240)
+    calm.run(version)
+    assert counts(shop)[earlier:] == [each for each in counts(calm) if each[0] >= first_whole]
+    assert "their first records may have been deleted" in caplog.text
+
+
+@pytest.mark.parametrize("resets", [1, 2])
+def test_an_idle_partition_whose_records_have_expired_costs_no_open_window(shop, resets):
+    def version(shop):
+        shop.orders().key_by(lambda _: "a").window(tumbling("100ms")).count().to(shop.out)
+
+    with Producer(shop.bootstrap) as producer:
+        producer.send(shop.topic("orders"), b"1", partition=0, timestamp_ms=5)
+        producer.flush()
+        for time in (105, 145):
+            producer.send(shop.topic("orders"), b"1", partition=1, timestamp_ms=time)
+    shop.run(version, finish=False)
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_records({(shop.topic("orders"), 0): -1}).values_or_raise()
+    for _ in range(resets):
+        shop.reset(since_ms=140)
+    shop.run(version)
+    assert counts(shop)[-1] == (100, 2)
+
+
+def test_a_release_that_knows_no_lead_in_finds_offsets_that_it_refuses_until_the_lead_in_ends(shop):
+    def version(shop, poison=0):
+        shop.orders().peek(lambda time: 1 / (time - poison)).window(tumbling("100ms")).count().to(shop.out)
+
+    async def offsets():
+        async with Client(shop.bootstrap) as client:
+            copies = await OffsetCopies(client, shop.name).all(wait=True)
+            group = await group_offsets(ClusterAdmin(client), shop.name)
+        return max((at.offset, copies[copy_key(each)].offset) for each, at in group.items())
+
+    sell(shop, 105, 115, 125, 145)
+    shop.run(version, finish=False)
     shop.reset(since_ms=140)
-    shop.run(per_hundred)
-    assert "from after 1970-01-01T00:00:00.100Z may have been deleted" in caplog.text
+    with pytest.raises(ProcessingError):
+        shop.run(lambda it: version(it, poison=115))
+    assert asyncio.run(offsets()) == (1, 3)
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_groups([shop.name]).values_or_raise()
+    shop.run(version)
+    assert (asyncio.run(offsets()), counts(shop)) == ((4, 4), [(100, 4)])

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from streamkeep._cluster.client import Client
 from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.step import STATEFUL
 from streamkeep.streams.engine.task import metadata_of
@@ -17,11 +16,12 @@ from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
 from streamkeep.streams.runtime.fill_plan import plan_filling
-from streamkeep.streams.runtime.input_gaps import describe_gaps
+from streamkeep.streams.runtime.input_gaps import describe_gaps, find_intact_times
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import (
     About,
+    Reprocessing,
     about,
     changed_steps,
     check_compatible,
@@ -33,6 +33,7 @@ from streamkeep.streams.topology.code_changes import describe_code_changes
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep.streams.topology.reprocessing import plan_lead_in, read_from
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.topics import offsets_topic
 
@@ -99,18 +100,25 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
         current.replaced = await records.replaced(baseline, current)
         tables = tables_with_state(baseline, current)
         current.table_origins = await origins_read(client, graph.app, stored, tables)
-    gaps = await _gaps(client, layout, stored) + await _recreated_tables(client, graph.app, current, existing)
+    gaps = await _recreated_tables(client, graph.app, current, existing)
+    if stored and stored.reprocessing and stored.reprocessing.is_pending and current.reprocessing:
+        gaps[:0] = await _check_reprocessed_input(client, layout, current.reprocessing)
     plan = Plan(layout, stored, current, named, existing, gaps)
     return replace(plan, code_changes=await _code_changes(client, plan))
 
 
-async def _gaps(client: Client, layout: Layout, stored: About | None) -> list[str]:
-    if stored is None or stored.reprocessing is None or not stored.reprocessing.is_pending:
-        return []
-    earlier, starts = plan_lead_in(layout, stored.reprocessing).starts, read_from(layout, stored.reprocessing)
-    return await describe_gaps(
-        client, {it: min(time, earlier.get(it, time)) for it, time in starts.items() if it in layout.external}
-    )
+async def _check_reprocessed_input(client: Client, layout: Layout, reprocessing: Reprocessing) -> list[str]:
+    """Return warnings of the records that the first start after a reset to a time lacks. Set the reset's
+    `intact_from`, so that no process emits an open window that cannot be rebuilt whole.
+    """
+    starts = {it: time for it, time in read_from(layout, reprocessing).items() if it in layout.external}
+    gaps = await describe_gaps(client, starts)
+    try:
+        lead_in = plan_lead_in(layout, reprocessing)
+        reprocessing.intact_from = await find_intact_times(client, lead_in.starts, reprocessing)
+    except StreamkeepError as error:
+        gaps.append(f"Open windows may lack records; their input could not be checked: {error.message}")
+    return gaps
 
 
 async def _recreated_tables(client: Client, app: str, current: About, existing: Container[str]) -> list[str]:
@@ -134,7 +142,7 @@ async def _code_changes(client: Client, plan: Plan) -> list[Change]:
     # An open transaction of a killed process must not delay the start, so the copies may be a little old.
     copies = await offset_copies.OffsetCopies(client, graph.app).all(wait=False)
     offsets = {
-        each: CommittedOffset(copy.offset, copy.metadata)
+        each: copy.committed
         for spec in plan.layout.tasks
         for each in spec.inputs
         if (copy := copies.get(offset_copies.copy_key(each)))

@@ -8,6 +8,8 @@ from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.offsets import AtTime, OffsetQuestion, compacted_end
 from streamkeep.streams.runtime.rollback import partition_counts
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
+from streamkeep.streams.topology.about import Reprocessing
 from streamkeep.streams.topology.changes import time_text
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
@@ -51,6 +53,32 @@ async def describe_lost_history(client: Client, topics: Iterable[str], step: str
                 "it from a backup, and set the topic's 'retention_ms' and 'retention_bytes' to -1"
             )
     return warnings
+
+
+async def find_intact_times(
+    client: Client, starts: Mapping[str, int], reprocessing: Reprocessing
+) -> dict[str, int]:
+    """Return the `intact_from` of a reset whose open windows need these topics from these timestamps on."""
+    found: dict[str, int] = {}
+    for topic, count in (await partition_counts(ClusterAdmin(client), starts)).items():
+        for partition in range(count):
+            # A record that the application never read was in none of its windows.
+            read = reprocessing.read_until.get(topic, {}).get(partition, END_OF_TIME)
+            lost = min(read, await _last_lost_time(client, TopicPartition(topic, partition), starts[topic]))
+            if lost >= starts[topic]:
+                found[topic] = max(found.get(topic, NO_TIME), min(lost + 1, reprocessing.since_ms))
+    return found
+
+
+async def _last_lost_time(client: Client, partition: TopicPartition, since_ms: int) -> int:
+    """Return the latest time that a missing record can have, or NO_TIME if that is before `since_ms`."""
+    admin = ClusterAdmin(client)
+    if await _is_compacted(client, [partition], since_ms):
+        return END_OF_TIME
+    if not await _is_trimmed(admin, [partition], since_ms):
+        return NO_TIME
+    first = (await admin.list_offsets({partition: AtTime(0)})).values_or_raise()[partition]
+    return END_OF_TIME if first.offset < 0 else first.timestamp_ms
 
 
 async def _is_trimmed(admin: ClusterAdmin, partitions: Sequence[TopicPartition], since_ms: int) -> bool:

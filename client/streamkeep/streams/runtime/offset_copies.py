@@ -16,6 +16,7 @@ from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.task import metadata_of
 from streamkeep.streams.errors import StateError
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.topics import offsets_topic
@@ -35,6 +36,16 @@ class Copy(msgspec.Struct, omit_defaults=True):
     metadata: str
     sent: Sent | None = None
     """One copy of each commit has its marks, and the others have none. Earlier releases leave this out."""
+    lead_in_offset: int | None = None
+    """The committed offset during the lead-in of a reset, when `offset` is the lead-in's end. Releases before
+    0.7.0 would take the lead-in for new records. They refuse a group whose offset differs from `offset`, and
+    continue from there if the group is deleted.
+    """
+
+    @property
+    def committed(self) -> CommittedOffset:
+        offset = self.offset if self.lead_in_offset is None else self.lead_in_offset
+        return CommittedOffset(offset, self.metadata)
 
 
 class OffsetCopies:
@@ -68,7 +79,7 @@ class OffsetCopies:
         return found | await self.read(missing) if missing else found
 
     def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset], sent: Sent | None = None) -> Write:
-        copies = [Copy(self._origin_ids[each], at.offset, at.metadata, {}) for each, at in offsets.items()]
+        copies = [_copy_of(self._origin_ids[each], at) for each, at in offsets.items()]
         copies[0].sent = sent or {}
         values = list(map(msgspec.json.encode, copies))
         return Write(self._log.topic, list(map(copy_key, offsets)), values, partition=self._log.partition)
@@ -79,7 +90,7 @@ class OffsetCopies:
         """Return the copies of these offsets, for which `fill` has been called. `wait` is as in `all`."""
         copies = await self.all(wait=wait)
         return {
-            each: CommittedOffset(copy.offset, copy.metadata)
+            each: copy.committed
             for each in partitions
             if (copy := copies.get(copy_key(each))) and copy.topic_id == self._origin_ids[each]
         }
@@ -107,6 +118,12 @@ class OffsetCopies:
                 advice="Only the application may write this topic. "
                 f"Start over: streamctl streams reset {self._app}",
             ) from error
+
+
+def _copy_of(topic_id: bytes, at: CommittedOffset) -> Copy:
+    if at.offset < (end := metadata_of(at).lead_in_end):
+        return Copy(topic_id, end, at.metadata, {}, lead_in_offset=at.offset)
+    return Copy(topic_id, at.offset, at.metadata, {})
 
 
 def copy_key(partition: TopicPartition) -> bytes:

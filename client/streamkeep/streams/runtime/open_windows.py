@@ -43,6 +43,16 @@ async def find_open_windows(client: Client, app: str, about: About) -> dict[str,
     return found
 
 
+async def find_read_times(client: Client, app: str, about: About) -> dict[str, dict[int, int]]:
+    """Return the latest event time that was read in each stream's partitions, also before earlier resets."""
+    earlier = about.reprocessing.read_until if about.reprocessing else {}
+    found = {topic: dict(earlier.get(topic, {})) for topic in stream_topics(about)}
+    for (topic, partition), at in (await _last_commits(client, app, about)).items():
+        if topic in found and (time := metadata_of(at).time) != NO_TIME:
+            found[topic][partition] = max(time, found[topic].get(partition, time))
+    return found
+
+
 async def skipped_topics(client: Client, app: str, about: About, since_ms: int) -> list[str]:
     """Return the streams with records before this time that the application has not read yet."""
     if about.reprocessing is not None and since_ms <= about.reprocessing.since_ms:

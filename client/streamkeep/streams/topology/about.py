@@ -104,6 +104,12 @@ class Reprocessing(Struct):
     """False until the reset has deleted the state and the offsets."""
     open_windows: dict[str, OpenWindows] = {}
     """The steps whose open windows are rebuilt, even if they began before `since_ms`."""
+    read_until: dict[str, dict[int, int]] = {}
+    """The latest event time that the application had read in each partition of its streams."""
+    intact_from: dict[str, int] = {}
+    """For the streams that have lost records of open windows, the time from which they have them all. The
+    first start after the reset finds it.
+    """
 
 
 class TableOutput(Struct):

@@ -21,6 +21,7 @@ from streamkeep.streams.topology.reprocessing import (
     after_sessions,
     cuts_window,
     earliest_windows,
+    first_intact_windows,
     first_open_windows,
     plan_lead_in,
 )
@@ -182,6 +183,7 @@ def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
 
 def _reprocessed_windows(layout: Layout, reprocessing: Reprocessing) -> Iterator[Change]:
     were_open, rebuilt = first_open_windows(layout, reprocessing), plan_lead_in(layout, reprocessing).windows
+    intact = first_intact_windows(layout, reprocessing)
     for step, time in earliest_windows(layout, reprocessing).items():
         text = f"step '{step.name}' emits only windows that begin at or after {time_text(time)}"
         is_exact = time == reprocessing.since_ms and (
@@ -189,7 +191,16 @@ def _reprocessed_windows(layout: Layout, reprocessing: Reprocessing) -> Iterator
         )
         if after_sessions(step):
             text += ", and they lack the sessions that began before the time of the reset"
-        if step in were_open and step in rebuilt:
+        if step in were_open and step in intact and were_open[step] < intact[step]:
+            is_exact = False
+            if step in rebuilt:
+                text += f", and those that were still open and began at or after {time_text(intact[step])}"
+            text += (
+                ". Earlier ones that were still open are lost, because their first records may have been "
+                f"deleted or compacted; to get what remains of them, reset to "
+                f"{time_text(max(0, were_open[step]))} or earlier"
+            )
+        elif step in were_open and step in rebuilt:
             text += ", and those that were still open"
         elif step in were_open:
             is_exact = False

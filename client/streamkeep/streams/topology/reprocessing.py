@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from streamkeep.streams.engine.lead_in import LeadIn, Rebuilt
 from streamkeep.streams.engine.stateless import WithHeaders
 from streamkeep.streams.engine.step import Role, Step
@@ -47,12 +49,27 @@ def earliest_windows(layout: Layout, reprocessing: Reprocessing | None) -> dict[
     """Return for each window step the earliest start of a window that has all its records."""
     if reprocessing is None:
         return {}
+    return _whole_windows(layout, dict.fromkeys(reprocessing.topics, reprocessing.since_ms))
+
+
+def first_intact_windows(layout: Layout, reprocessing: Reprocessing) -> dict[Step, int]:
+    """Return for each step whose input has lost records the earliest start of a window that lacks none. Only
+    the gap before a session shows that it is not the rest of an earlier one.
+    """
+    return {
+        step: time + (step.config.window.size_ms if _is_session(step) else 0)
+        for step, time in _whole_windows(layout, reprocessing.intact_from).items()
+    }
+
+
+def _whole_windows(layout: Layout, starts: Mapping[str, int]) -> dict[Step, int]:
+    """Return the start of each step's first whole window, if these topics are read from these times."""
     earliest: dict[Step, int] = {}
     whole_from: dict[Step, int] = {}
     for step in layout.in_flow_order():
         time = max((whole_from.get(each, NO_TIME) for each in layout.feeding(step)), default=NO_TIME)
-        if step.role is Role.SOURCE and step.topic in reprocessing.topics:
-            time = max(time, reprocessing.since_ms)
+        if step.role is Role.SOURCE and step.topic in starts:
+            time = max(time, starts[step.topic])
         if time == NO_TIME:
             continue
         if step.role is Role.WINDOW:
@@ -67,9 +84,7 @@ def plan_lead_in(layout: Layout, reprocessing: Reprocessing | None) -> LeadIn:
     """Work backwards from the windows that were open, to the times from which their input is needed."""
     if reprocessing is None:
         return LeadIn()
-    wanted = {
-        it: at for it, at in first_open_windows(layout, reprocessing).items() if _can_rebuild(layout, it)
-    }
+    wanted = _first_rebuilt_windows(layout, reprocessing)
     needed: dict[Step, int] = {}
     windows: dict[Step, Rebuilt] = {}
     for step in reversed(layout.graph.steps):
@@ -100,6 +115,16 @@ def first_open_windows(layout: Layout, reprocessing: Reprocessing) -> dict[Step,
             if (first := _first_with(window, min(times, default=reprocessing.since_ms))) < earliest:
                 firsts[step] = first
     return firsts
+
+
+def _first_rebuilt_windows(layout: Layout, reprocessing: Reprocessing) -> dict[Step, int]:
+    """Like `first_open_windows`, for the windows that a lead-in can make whole."""
+    earliest, intact = earliest_windows(layout, reprocessing), first_intact_windows(layout, reprocessing)
+    return {
+        step: max(first, intact.get(step, first))
+        for step, first in first_open_windows(layout, reprocessing).items()
+        if _can_rebuild(layout, step) and intact.get(step, first) < earliest[step]
+    }
 
 
 def _can_rebuild(layout: Layout, step: Step) -> bool:
