@@ -85,6 +85,15 @@ class FreshUpload:
         self.upload, self.is_written = None, False
 
 
+@dataclass(frozen=True, slots=True)
+class ReleaseBacklog:
+    """How many records waited to be verified at the last count, and whether that was more than before."""
+
+    records: int = 0
+    counted_at_s: float = 0.0
+    has_grown: bool = False
+
+
 @dataclass(slots=True)
 class Leading:
     """What a leader wants of its tier, and how that is going. It lasts for one leader epoch."""
@@ -119,6 +128,7 @@ class Leading:
     """The offset below which the disks need not keep the log, and the greatest timestamp below it."""
     release_at_s: float = 0.0
     release_failures: int = 0
+    release_backlog: ReleaseBacklog = field(default_factory=ReleaseBacklog)
     audited_at_s: float | None = None
     missing: tuple[str, range] = ("", range(0))
     """The first missing or archived object that a check has found, and its offsets."""

@@ -9,7 +9,7 @@ from functools import partial
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.audit import AGAIN_S, leading_if_checkable
 from streamkeep_broker.tier.downloads import NotReadyError
-from streamkeep_broker.tier.partition_tier import Leading, PartitionTier
+from streamkeep_broker.tier.partition_tier import Leading, PartitionTier, ReleaseBacklog
 from streamkeep_broker.tier.planning import released_offset
 from streamkeep_broker.tier.retries import Retries
 from streamkeep_broker.tier.store import Store
@@ -27,6 +27,12 @@ TURN_S = 5.0
 """After this time, a partition with more objects to verify lets the others go first."""
 FAILURES_TOLERATED = 10
 """How many attempts in a row the bucket may fail before that is reported."""
+PACE_S = 600.0
+"""If more records wait to be verified than this long ago, that is reported."""
+TOO_SLOW = (
+    "the disks grow, because records are written faster than the bucket serves their objects, which are "
+    "verified before the disks release them. Give the brokers more bandwidth from the bucket, or write less"
+)
 
 
 @dataclass(kw_only=True)
@@ -48,7 +54,7 @@ class Releaser:
             if leading is None or not tier.serves or self.clock.monotonic() < leading.release_at_s:
                 continue
             try:
-                await self._clear(tier, leading)
+                waiting = await self._clear(tier, leading)
             except NotReadyError:
                 continue
             except BucketError as error:
@@ -60,29 +66,33 @@ class Releaser:
                 leading.release_problem = str(error)
                 leading.release_at_s = self.clock.monotonic() + AGAIN_S
             else:
-                leading.release_failures, leading.release_problem = 0, ""
+                leading.release_backlog = _backlog(leading.release_backlog, waiting, self.clock.monotonic())
+                leading.release_failures = 0
+                leading.release_problem = TOO_SLOW if leading.release_backlog.has_grown else ""
 
-    async def _clear(self, tier: PartitionTier, leading: Leading) -> None:
+    async def _clear(self, tier: PartitionTier, leading: Leading) -> int:
+        """Take a partition's turn. Return how many records were left only for lack of time."""
         log, pointer, manifest = tier.log, tier.pointer, tier.remote.manifest(tier.wake_manager)
         done = max(pointer.released_offset, leading.releasable[0])
         wanted = released_offset(log, manifest, self.retention_clock.now_ms())
         if wanted <= done:
-            return
+            return 0
         last, repairs = entry_number(manifest, wanted - 1), leading.repairs
         first = min(entry_number(manifest, max(done, log.log_start_offset)), last)
         largest_ms = max((it.largest_timestamp_ms for it in manifest.objects[:first]), default=NO_TIMESTAMP)
         turn_ends_s = self.clock.monotonic() + TURN_S
         for entry in manifest.objects[first : last + 1]:
             if not await self._is_intact(tier, entry):
-                return
+                return 0
             is_replaced = leading.is_repairing or leading.repairs != repairs
             if is_replaced or tier.pointer.end_offset < pointer.end_offset:
-                return
+                return 0
             largest_ms = max(largest_ms, entry.largest_timestamp_ms)
             leading.releasable, leading.release_failures = (min(wanted, entry.end_offset), largest_ms), 0
             tier.wake_manager()
             if self.clock.monotonic() >= turn_ends_s:
-                return
+                return wanted - leading.releasable[0]
+        return 0
 
     async def _is_intact(self, tier: PartitionTier, entry: TierEntry) -> bool:
         """Download an object and verify its checksums. Damage is noted in `tier`. Raises BucketError."""
@@ -114,3 +124,11 @@ class Releaser:
             except DamagedObjectError as error:
                 tier.note_damage(error, max(block.base_offset, tier.pointer.start_offset))
                 raise
+
+
+def _backlog(earlier: ReleaseBacklog, waiting: int, now_s: float) -> ReleaseBacklog:
+    if not (waiting and earlier.records):
+        return ReleaseBacklog(waiting, now_s)
+    if now_s < earlier.counted_at_s + PACE_S:
+        return earlier
+    return ReleaseBacklog(waiting, now_s, has_grown=waiting > earlier.records)

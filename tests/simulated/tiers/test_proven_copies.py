@@ -10,6 +10,7 @@ from streamctl.cluster import Cluster
 from streamctl.reports.health import check_health
 from streamkeep.errors import CorruptLogError
 from streamkeep_broker.replication.unreadable_logs import RESCAN_S
+from streamkeep_broker.tier import releasing
 from streamkeep_broker.tier.audit import AUDIT_S
 from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_common.seams.bucket import archived_object
@@ -250,3 +251,29 @@ async def test_archived_objects_are_reported_and_never_given_up(world):
     archived.clear()
     await asyncio.sleep(15)
     assert await state(world) == "ok"
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_the_status_says_so_while_writes_outrun_the_verification(goes_on, monkeypatch):
+    monkeypatch.setattr(releasing, "PACE_S", 20.0)
+
+    async def story(world):
+        get_range, delay_s, details = world.bucket.get_range, 6, set()
+
+        async def slow(name, start, end):
+            await asyncio.sleep(delay_s if end - start > 1 else 0)
+            return await get_range(name, start, end)
+
+        await uploaded(world)
+        world.bucket.get_range = slow
+        await release(world)
+        for _ in range(30):
+            await world.write(T, 10 if goes_on else 0)
+            await asyncio.sleep(2)
+            details |= {(it.state, it.detail) for it in (await world.admin.describe_tier()).partitions}
+        assert ("failing", releasing.TOO_SLOW) in details if goes_on else details == {("ok", "")}
+        delay_s = 0
+        await world.until(lambda: not any(each.size_bytes for each in logs(world)), "the disks are empty")
+        assert (await world.admin.describe_tier()).is_healthy
+
+    play(story)
