@@ -259,7 +259,7 @@ def config_table() -> str:
     broker_names = {setting: f"`{name}`" for setting, name in _BROKER_NAMES.items()}
     rows = (
         f"| `{row.name}` | {broker_names.get(row.setting, '')} | `{row.setting}` "
-        f"| `{row.to_kafka(BUILT_IN[row.setting])}` |"
+        + (f"| `{default}` |" if (default := row.to_kafka(BUILT_IN[row.setting])) else "| empty |")
         for row in TOPIC_CONFIGS.values()
     )
     header = "| topic config | cluster-wide default | Streamkeep's name | built-in default |"
