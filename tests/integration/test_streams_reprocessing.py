@@ -210,3 +210,39 @@ def test_a_release_that_knows_no_lead_in_finds_offsets_that_it_refuses_until_the
         admin.delete_groups([shop.name]).values_or_raise()
     shop.run(version)
     assert (asyncio.run(offsets()), counts(shop)) == ((4, 4), [(100, 4)])
+
+
+def lose_unread_records(shop):
+    sell(shop, 205, 245)
+    delete_orders(shop, before=5)
+    return 240
+
+
+def lose_a_record_that_came_before_an_older_one(shop):
+    delete_orders(shop, before=1)
+    return 140
+
+
+def lose_the_topic(shop):
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_topic(shop.topic("orders"))
+        admin.create_topic(shop.topic("orders"), partitions=2, settings={"retention_ms": "-1"})
+    sell(shop, 145)
+    return 140
+
+
+@pytest.mark.parametrize(
+    "lose", [lose_unread_records, lose_a_record_that_came_before_an_older_one, lose_the_topic]
+)
+def test_no_loss_of_input_makes_a_rebuilt_window_partial(shop, lose, caplog):
+    def version(shop):
+        shop.orders().key_by(lambda _: "a").window(tumbling("100ms"), grace="10ms").count().to(shop.out)
+
+    sell(shop, 105, 99, 125, 145)
+    shop.run(version, finish=False)
+    earlier = len(shop.read())
+    shop.reset(since_ms=lose(shop))
+    sell(shop, 310)
+    shop.run(version)
+    assert counts(shop)[earlier:] == [(300, 1)]
+    assert "their first records may have been deleted" in caplog.text

@@ -32,7 +32,7 @@ from streamkeep.streams.topology.changes import Change, describe_changes, time_t
 from streamkeep.streams.topology.code_changes import describe_code_changes
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
-from streamkeep.streams.topology.reprocessing import plan_lead_in, read_from
+from streamkeep.streams.topology.reprocessing import read_from
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.topics import offsets_topic
@@ -114,8 +114,7 @@ async def _check_reprocessed_input(client: Client, layout: Layout, reprocessing:
     starts = {it: time for it, time in read_from(layout, reprocessing).items() if it in layout.external}
     gaps = await describe_gaps(client, starts)
     try:
-        lead_in = plan_lead_in(layout, reprocessing)
-        reprocessing.intact_from = await find_intact_times(client, lead_in.starts, reprocessing)
+        reprocessing.intact_from = await find_intact_times(client, layout, reprocessing)
     except StreamkeepError as error:
         gaps.append(f"Open windows may lack records; their input could not be checked: {error.message}")
     return gaps

@@ -7,10 +7,13 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.offsets import AtTime, OffsetQuestion, compacted_end
+from streamkeep.streams.engine.step import Role
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
-from streamkeep.streams.topology.about import Reprocessing
+from streamkeep.streams.topology.about import ReadPosition, Reprocessing
 from streamkeep.streams.topology.changes import time_text
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.reprocessing import plan_lead_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
 
@@ -55,30 +58,42 @@ async def describe_lost_history(client: Client, topics: Iterable[str], step: str
     return warnings
 
 
-async def find_intact_times(
-    client: Client, starts: Mapping[str, int], reprocessing: Reprocessing
-) -> dict[str, int]:
-    """Return the `intact_from` of a reset whose open windows need these topics from these timestamps on."""
-    found: dict[str, int] = {}
+async def find_intact_times(client: Client, layout: Layout, reprocessing: Reprocessing) -> dict[str, int]:
+    """Return the `intact_from` of a reset to a time."""
+    starts, found = plan_lead_in(layout, reprocessing).starts, dict[str, int]()
+    graces_ms = (it.config.window.grace_ms for it in layout.graph.steps if it.role is Role.WINDOW)
+    disorder_ms = max(graces_ms, default=0)
     for topic, count in (await partition_counts(ClusterAdmin(client), starts)).items():
-        for partition in range(count):
-            # A record that the application never read was in none of its windows.
-            read = reprocessing.read_until.get(topic, {}).get(partition, END_OF_TIME)
-            lost = min(read, await _last_lost_time(client, TopicPartition(topic, partition), starts[topic]))
+        for partition in (TopicPartition(topic, each) for each in range(count)):
+            read = reprocessing.positions.get(topic, {}).get(partition.partition)
+            lost = await _last_lost_time(client, partition, read, starts[topic], disorder_ms)
             if lost >= starts[topic]:
                 found[topic] = max(found.get(topic, NO_TIME), min(lost + 1, reprocessing.since_ms))
     return found
 
 
-async def _last_lost_time(client: Client, partition: TopicPartition, since_ms: int) -> int:
-    """Return the latest time that a missing record can have, or NO_TIME if that is before `since_ms`."""
+async def _last_lost_time(
+    client: Client, partition: TopicPartition, read: ReadPosition | None, since_ms: int, disorder_ms: int
+) -> int:
+    """Return the latest time that a missing record can have. Compaction counts only from `since_ms` on.
+
+    A log does not remember the times of its removed records. They are taken to be at most `disorder_ms` after
+    its first remaining one. If the application has read them all, they are not after its event time either.
+    """
     admin = ClusterAdmin(client)
+    topic = await client.metadata.topic(partition.topic, timeout_s=client.request_timeout_s)
+    is_recreated = read is not None and read.origin_id != topic.origin_id
+    lost_end = (await _offsets(admin, [partition], "earliest"))[partition]
     if await _is_compacted(client, [partition], since_ms):
-        return END_OF_TIME
-    if not await _is_trimmed(admin, [partition], since_ms):
+        lost_end, time = max(lost_end, await compacted_end(client, partition)), END_OF_TIME
+    elif lost_end or is_recreated:
+        first = (await admin.list_offsets({partition: AtTime(0)})).values_or_raise()[partition]
+        time = END_OF_TIME if first.offset < 0 else first.timestamp_ms + disorder_ms
+    else:
         return NO_TIME
-    first = (await admin.list_offsets({partition: AtTime(0)})).values_or_raise()[partition]
-    return END_OF_TIME if first.offset < 0 else first.timestamp_ms
+    if read is None or is_recreated or read.offset < lost_end:
+        return time
+    return min(time, read.time)
 
 
 async def _is_trimmed(admin: ClusterAdmin, partitions: Sequence[TopicPartition], since_ms: int) -> bool:

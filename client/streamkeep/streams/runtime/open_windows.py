@@ -14,11 +14,11 @@ from streamkeep.offsets import AtTime, confirmed_ends
 from streamkeep.streams.engine.state.store import split_timed_key
 from streamkeep.streams.engine.task import metadata_of
 from streamkeep.streams.exact import PREFIX
-from streamkeep.streams.runtime.offset_copies import OffsetCopies
+from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.runtime.state_marks import has_records
 from streamkeep.streams.times import NO_TIME
-from streamkeep.streams.topology.about import About, InternalTopic, OpenWindows
+from streamkeep.streams.topology.about import About, InternalTopic, OpenWindows, ReadPosition
 from streamkeep.streams.topology.reprocessing import stream_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.topics import offsets_topic
@@ -43,13 +43,19 @@ async def find_open_windows(client: Client, app: str, about: About) -> dict[str,
     return found
 
 
-async def find_read_times(client: Client, app: str, about: About) -> dict[str, dict[int, int]]:
-    """Return the latest event time that was read in each stream's partitions, also before earlier resets."""
-    earlier = about.reprocessing.read_until if about.reprocessing else {}
-    found = {topic: dict(earlier.get(topic, {})) for topic in stream_topics(about)}
-    for (topic, partition), at in (await _last_commits(client, app, about)).items():
-        if topic in found and (time := metadata_of(at).time) != NO_TIME:
-            found[topic][partition] = max(time, found[topic].get(partition, time))
+async def find_positions(client: Client, app: str, about: About) -> dict[str, dict[int, ReadPosition]]:
+    """Return how far each stream's partitions have been read, also before earlier resets."""
+    earlier = about.reprocessing.positions if about.reprocessing else {}
+    counts = await partition_counts(ClusterAdmin(client), [offsets_topic(app), *stream_topics(about)])
+    copies = await OffsetCopies(client, app).all(wait=True) if counts.pop(offsets_topic(app), 0) else {}
+    found = {topic: dict(earlier.get(topic, {})) for topic in counts}
+    for topic, partition in ((topic, each) for topic, count in counts.items() for each in range(count)):
+        if copy := copies.get(copy_key(TopicPartition(topic, partition))):
+            now = ReadPosition(copy.topic_id, copy.committed.offset, metadata_of(copy.committed).time)
+            before = found[topic].get(partition, now)
+            if before.origin_id == now.origin_id:
+                now.offset, now.time = max(now.offset, before.offset), max(now.time, before.time)
+            found[topic][partition] = now
     return found
 
 

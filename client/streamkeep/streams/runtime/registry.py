@@ -16,7 +16,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.runtime.earlier_results import note_results
-from streamkeep.streams.runtime.open_windows import find_open_windows, find_read_times, skipped_topics
+from streamkeep.streams.runtime.open_windows import find_open_windows, find_positions, skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import VERSION, About, Reprocessing
 from streamkeep.streams.topology.reprocessing import stream_topics
@@ -159,7 +159,7 @@ class Registry:
         if not (drops_open_windows or await skipped_topics(self._client, self.app, about, since_ms)):
             plan.open_windows = await find_open_windows(self._client, self.app, about)
         if plan.open_windows:
-            plan.read_until = await find_read_times(self._client, self.app, about)
+            plan.positions = await find_positions(self._client, self.app, about)
         await self.record(replace(about, reprocessing=replace(plan, is_prepared=False)))
         await self._delete_progress(topics)
         await self.record(replace(about, internal={}, replaced={}, reprocessing=plan))

@@ -91,6 +91,14 @@ class OpenWindows(Struct):
         return OpenWindows(closed, min(starts, default=None))
 
 
+class ReadPosition(Struct):
+    """A committed offset, with its topic's origin id and the latest event time before it."""
+
+    origin_id: bytes
+    offset: int
+    time: int
+
+
 class Reprocessing(Struct):
     """The time to which the application was last reset, and the topics that it read then."""
 
@@ -104,8 +112,8 @@ class Reprocessing(Struct):
     """False until the reset has deleted the state and the offsets."""
     open_windows: dict[str, OpenWindows] = {}
     """The steps whose open windows are rebuilt, even if they began before `since_ms`."""
-    read_until: dict[str, dict[int, int]] = {}
-    """The latest event time that the application had read in each partition of its streams."""
+    positions: dict[str, dict[int, ReadPosition]] = {}
+    """How far the application had read each partition of its streams."""
     intact_from: dict[str, int] = {}
     """For the streams that have lost records of open windows, the time from which they have them all. The
     first start after the reset finds it.
