@@ -7,12 +7,12 @@ them. It would ignore a new setting of the definition, and then reject every rec
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from streamkeep.connect.connector import PlannedSink, Secret
 from streamkeep.connect.context import Context
@@ -53,6 +53,20 @@ class RegistrySettings:
     """CA certificates to trust for the registry instead of the system's."""
 
 
+SchemaVersions = Mapping[str, Mapping[str, int]]
+"""For "key" and "value", the version of each subject as which a topic's records are read."""
+
+
+class Decoding(NamedTuple):
+    """How an interrupted write decoded its records. Another form could put them into other folders."""
+
+    versions: SchemaVersions
+    may_keep_symbols: bool = True
+
+
+AS_NEWEST = Decoding({})
+
+
 class SchemaDecoder:
     """A transform that turns registry values into JSON, and publishes their types in the record's header.
 
@@ -60,8 +74,14 @@ class SchemaDecoder:
     """
 
     def __init__(
-        self, reader: JsonReader, *, decodes_keys: bool, keeps_symbols: Collection[str] = ("PROTOBUF",)
+        self,
+        reader: JsonReader,
+        *,
+        decodes_keys: bool,
+        keeps_symbols: Collection[str],
+        pinned: SchemaVersions,
     ) -> None:
+        self._pinned = pinned
         self._keeps_symbols = keeps_symbols
         self._reader = reader
         self._decodes_keys = decodes_keys
@@ -81,12 +101,17 @@ class SchemaDecoder:
                 await self._follower(topic, "key").fetch_schemas([each.key for each in own])
             await self._follower(topic, "value").fetch_schemas([each.value for each in own])
 
+    def versions(self, topic: str) -> SchemaVersions:
+        """Return the versions that count as the newest for the topic's records so far."""
+        found = {part: self._follower(topic, part).newest_versions() for part in ("key", "value")}
+        return {part: each for part, each in found.items() if each}
+
     def _follower(self, topic: str, part: str, version: int | None = None) -> JsonReader:
         """Return the reader that gives a topic's keys or values the form of a version, or of the newest."""
         if (topic, part, version) not in self._followers:
             warn = partial(log.warning if version is None else log.debug, "%s")
             self._followers[topic, part, version] = self._reader._following(
-                topic, part, warn, version, keeps_symbols=self._keeps_symbols
+                topic, part, warn, version, keeps_symbols=self._keeps_symbols, pinned=self._pinned.get(part)
             )
         return self._followers[topic, part, version]
 
@@ -159,7 +184,7 @@ def schema_decoder(
     hidden: Collection[str] = (),
     *,
     learns_origins: bool = False,
-    may_keep_symbols: bool = True,
+    decoding: Decoding = AS_NEWEST,
 ) -> SchemaDecoder | None:
     """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused.
 
@@ -194,7 +219,10 @@ def schema_decoder(
     # has a default to write there instead.
     formats = ("AVRO", "PROTOBUF") if isinstance(sink, PlannedSink) else ("PROTOBUF",)
     return SchemaDecoder(
-        reader, decodes_keys=sink.schema_registry_keys, keeps_symbols=formats if may_keep_symbols else ()
+        reader,
+        decodes_keys=sink.schema_registry_keys,
+        keeps_symbols=formats if decoding.may_keep_symbols else (),
+        pinned=decoding.versions,
     )
 
 

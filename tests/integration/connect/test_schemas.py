@@ -10,6 +10,7 @@ import pytest
 
 from streamkeep import Producer
 from streamkeep.connect import Refused, schemas, testing
+from streamkeep.connect.tasks.layouts import Layouts
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry import RegistrySerializer, protobuf_resolving
@@ -75,10 +76,8 @@ def order_with(kind, *symbols):
 async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_folder(
     cluster, registry, sink, tmp_path, monkeypatch, *, is_upgrade, kind, earlier_form
 ):
-    async def store_layout_of_0_6(runtime, _factory):
-        layout = {"config": {"url": str(tmp_path), "partition_by": ["status"]}, "transform": []}
-        await runtime.offsets.write({("layouts", "earlier"): layout})
-        return "earlier"
+    def layout_of_0_6(*_):
+        return {"config": {"url": str(tmp_path), "partition_by": ["status"]}, "transform": []}
 
     async def store_and_fail(*arguments):
         await store(*arguments)
@@ -92,13 +91,44 @@ async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_
     with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
         patch.setattr(SinkWriter, "_store", store_and_fail)
         if is_upgrade:
-            patch.setattr("streamkeep.connect.tasks.sink._store_layout", store_layout_of_0_6)
+            patch.setattr(Layouts, "_current", layout_of_0_6)
             patch.setattr(schemas, "PlannedSink", ())
             patch.setattr(protobuf_resolving, "_fields_with_dropped_symbols", lambda *_: [])
         await testing.run_once(cluster.bootstrap, definition)
     await testing.run_once(cluster.bootstrap, definition)
     expected = earlier_form if is_upgrade else "HELD"
     assert [each.parent.name for each in tmp_path.rglob("*.parquet")] == [f"status={expected}"]
+
+
+@pytest.mark.parametrize("part", ["key", "value"])
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_an_interrupted_write_is_repeated_with_the_schema_versions_that_it_began_with(
+    cluster, registry, sink, tmp_path, monkeypatch, *, part, is_older
+):
+    def order(**region):
+        fields = [{"name": "id", "type": "int"}, {"name": "region", "type": "string", **region}]
+        return {"type": "record", "name": "Order", "fields": fields[: 2 if region else 1]}
+
+    async def store_and_fail(*arguments):
+        await store(*arguments)
+        raise Refused("interrupted")
+
+    data = RegistrySerializer(registry.url, "orders", order()).encode({"id": 1})
+    record, column = ((data, b"{}"), "_key") if part == "key" else ((None, data), "region")
+    if is_older:
+        registry.add("orders", order(default="north"))
+    definition = await sink("objects", [record], url=str(tmp_path), partition_by=[column])
+    store = SinkWriter._store
+    with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
+        patch.setattr(SinkWriter, "_store", store_and_fail)
+        await testing.run_once(cluster.bootstrap, definition)
+    (first,) = tmp_path.rglob("*.parquet")
+    registry.add("orders", order(default="south"))
+    async with Producer(cluster.bootstrap) as producer:
+        await producer.send(definition["name"], record[1], key=record[0])
+    await testing.run_once(cluster.bootstrap, definition)
+    (second,) = set(tmp_path.rglob("*.parquet")) - {first}
+    assert "south" in second.parent.name and pq.ParquetFile(second).read()["_offset"].to_pylist() == [1]
 
 
 async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, registry, sink, tmp_path):

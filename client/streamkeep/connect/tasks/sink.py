@@ -3,18 +3,15 @@ commits."""
 
 from __future__ import annotations
 
-import hashlib
-import json
 import re
 from contextlib import AsyncExitStack, aclosing, suppress
-from dataclasses import replace
 from functools import partial
 
 import msgspec
 
 from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
+from streamkeep.connect.connector import Batching, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
 from streamkeep.connect.errors import Refused, rewrite_advice
 from streamkeep.connect.records import Range
@@ -22,6 +19,7 @@ from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
 from streamkeep.connect.tasks.field_watch import FieldWatch
+from streamkeep.connect.tasks.layouts import Layouts
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.recoveries import recoveries_of, recovery_offsets
 from streamkeep.connect.tasks.runtime import Runtime
@@ -48,7 +46,6 @@ _logger = get_logger(__name__)
 _POLL_S = 1.0
 _POLL_WRITES = 20
 """Partitions move to other tasks only during a poll, so one poll must not bring the work of many minutes."""
-_LAYOUTS = "layouts"
 
 
 class SinkRun:
@@ -75,7 +72,7 @@ class SinkRun:
         self._writer = SinkWriter(factory, progress, self._dead_letters, self._fields)
         self._checkpoints = Checkpoints(runtime.offsets, runtime.client.rng.randbytes(8).hex())
         self._metadata = SinkMetadata(runtime.job.id)
-        self._layout = ""
+        self._layouts = Layouts(runtime, factory)
         self._lacking_deletions: set[str] = set()
         self._ends: dict[TopicPartition, int] = {}
         """With `--once`, the end offset at which to stop, for each partition that the sink has not yet
@@ -104,8 +101,7 @@ class SinkRun:
         await self._writer.open()
         await self._producer.start()
         await self._dead_letters.create_topic()
-        if isinstance(self._writer.sink, PlannedSink):
-            self._layout = await _store_layout(self._runtime, self._factory)
+        await self._layouts.store({})
         for topic in self._definition.topics:
             if not await topic_exists(client, topic):
                 if self._runtime.job.once:
@@ -271,6 +267,13 @@ class SinkRun:
             if metadata.until is not None:
                 await copied
 
+    async def _commit_plan(self, buffer: PartitionBuffer, span: Range) -> None:
+        plan = buffer.plan or SinkMetadata(self._runtime.job.id, span.end, await self._layout_of(span))
+        await self._commit(buffer, span.start, plan)
+
+    async def _layout_of(self, span: Range) -> str:
+        return await self._layouts.store(self._writer.schema_versions(span.partition.topic))
+
     async def _write_due(self, limits: Batching) -> None:
         buffers = sorted(self._input.owned(), key=lambda each: -each.memory_bytes)
         excess = sum(each.memory_bytes for each in buffers) - limits.buffer_bytes
@@ -287,13 +290,12 @@ class SinkRun:
 
     async def _write(self, buffer: PartitionBuffer, span: Range) -> None:
         self._input.check_owned(buffer)
-        plan = buffer.plan or SinkMetadata(self._runtime.job.id, span.end, self._layout)
-        commit_plan = partial(self._commit, buffer, span.start, plan)
+        commit_plan = partial(self._commit_plan, buffer, span)
         recoveries = recoveries_of(self._runtime.client, buffer.partition)
         if isinstance(self._writer.sink, TransactionalSink) and recoveries > buffer.recoveries:
             await commit_plan()  # Otherwise a crash before the next commit would look like a restore.
             buffer.recoveries = recoveries
-        if plan.layout == self._layout:
+        if buffer.plan is None or buffer.plan.layout == await self._layout_of(span):
             try:
                 await self._writer.write(span, buffer.take(span), commit_plan)
             except Exception:
@@ -302,11 +304,11 @@ class SinkRun:
                     await self._commit(buffer, self._writer.written_end, self._metadata)
                 raise
         else:
-            factory, keeps_symbols = await _with_layout(self._runtime, self._factory, plan.layout)
+            factory, decoding = await self._layouts.load(buffer.plan.layout)
             async with aclosing(
-                SinkWriter(factory, self._progress, self._dead_letters, self._fields)
+                SinkWriter(factory, self._progress, self._dead_letters, self._fields, decoding)
             ) as writer:
-                await writer.open(may_keep_symbols=keeps_symbols)
+                await writer.open()
                 await writer.write(span, buffer.take(span), commit_plan)
         await self._commit(buffer, span.end, self._metadata)
         buffer.start, buffer.plan = span.end, None
@@ -324,42 +326,3 @@ class SinkRun:
         for each in owned:
             if each.start >= self._ends.get(each.key, 0):
                 self._ends.pop(each.key, None)
-
-
-async def _store_layout(runtime: Runtime, factory: Factory) -> str:
-    """Save the sink settings and transforms that determine the names and contents of its files in the offsets
-    topic, and return their hash.
-
-    After a crash, the hash is used to look them up and repeat the interrupted write.
-    """
-    # References such as `${env:NAME}` are saved unresolved, so no secret is stored.
-    names, definition = _layout_settings(factory), factory.definition
-    config = {name: value for name, value in definition.config.items() if name in names}
-    layout: dict[str, object] = {"config": config, "transform": definition.transform}
-    if "schema_registry" in definition.config:
-        layout["keeps_symbols"] = True
-    digest = hashlib.sha256(json.dumps(layout).encode()).hexdigest()[:32]
-    await runtime.offsets.write({(_LAYOUTS, digest): layout})
-    return digest
-
-
-async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> tuple[Factory, bool]:
-    """Return a connector factory with the file settings and transforms that an interrupted write used, and
-    whether it kept retired enum symbols. Releases before 0.7.0 did not, and a symbol can name a folder.
-
-    `digest` is the hash under which they were saved in the offsets topic.
-    """
-    layout = (await runtime.offsets.read(isolation="read_uncommitted")).get((_LAYOUTS, digest))
-    if layout is None:
-        raise Refused(
-            "the settings of an unfinished write are gone from the offsets topic; reset the offsets"
-        )
-    names, definition = _layout_settings(factory), factory.definition
-    current = {name: value for name, value in definition.config.items() if name not in names}
-    earlier = replace(definition, config=current | layout["config"], transform=layout["transform"])
-    return runtime.factory(earlier), layout.get("keeps_symbols", False)
-
-
-def _layout_settings(factory: Factory) -> set[str]:
-    assert issubclass(factory.kind, PlannedSink)
-    return {name for name in factory.kind.layout_settings if not factory.settings[name].is_secret}

@@ -12,7 +12,7 @@ from typing import Any
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
 from streamkeep.connect.errors import Rejected, TooSlow, Unavailable
 from streamkeep.connect.records import Columns, Partition, Range, Record, size_of
-from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
+from streamkeep.connect.schemas import AS_NEWEST, Decoding, SchemaDecoder, SchemaVersions, schema_decoder
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.tasks.batch_limit import BatchLimit
@@ -37,8 +37,14 @@ class SinkWriter:
     sink: Any
 
     def __init__(
-        self, factory: Factory, progress: Progress, dead_letters: DeadLetters, fields: FieldWatch
+        self,
+        factory: Factory,
+        progress: Progress,
+        dead_letters: DeadLetters,
+        fields: FieldWatch,
+        decoding: Decoding = AS_NEWEST,
     ) -> None:
+        self._decoding = decoding
         self._fields = fields
         self._factory = factory
         self._progress = progress
@@ -50,7 +56,7 @@ class SinkWriter:
         self.written_end = 0
         """The offset up to which a plain Sink has taken the current range, which may be written in parts."""
 
-    async def open(self, *, may_keep_symbols: bool = True) -> None:
+    async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
         rules = FieldRules(self._factory.transforms)
         self._decoder = self._decoder or schema_decoder(
@@ -58,8 +64,12 @@ class SinkWriter:
             self._progress.context,
             rules.hidden,
             learns_origins=bool(rules.hidden or rules.kept),
-            may_keep_symbols=may_keep_symbols,
+            decoding=self._decoding,
         )
+
+    def schema_versions(self, topic: str) -> SchemaVersions:
+        """Return the versions as which the topic's latest records were decoded."""
+        return self._decoder.versions(topic) if self._decoder else {}
 
     async def aclose(self) -> None:
         await self._opened.aclose()

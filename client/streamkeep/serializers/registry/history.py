@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -55,9 +55,10 @@ class History:
     """Finds the newest version for the schemas of a topic's keys or values, as `part` says.
 
     `warn` is told once of each schema whose records keep their own form although there is a newer one.
-    A `version` counts as the newest, even if it has been deleted. An enum's symbol that the newest version
-    lacks stays as it was written in the formats of `keeps_symbols`. Otherwise Protobuf's becomes its number,
-    and Avro's the enum's default, of which `warn` is told once.
+    A `version` counts as the newest, even if it has been deleted; `pinned` has one for each subject.
+
+    An enum's symbol that the newest version lacks stays as it was written in the formats of `keeps_symbols`.
+    Otherwise Protobuf's becomes its number, and Avro's the enum's default, of which `warn` is told once.
     """
 
     def __init__(
@@ -69,7 +70,9 @@ class History:
         version: int | None = None,
         *,
         keeps_symbols: Container[str] = ENUM_FORMATS,
+        pinned: Mapping[str, int] | None = None,
     ) -> None:
+        self._pinned = pinned or {}
         self._keeps_symbols = keeps_symbols
         self._replaced_symbols: set[tuple[str, str]] = set()
         self._version = version
@@ -97,11 +100,12 @@ class History:
 
     def _newer(self, place: Place, schema_id: int) -> Version | None:
         if place.subject not in self.newest or self.newest[place.subject].version < place.version:
+            version = self._pinned.get(place.subject, self._version)
             try:
                 self.newest[place.subject] = (
                     self._client.version(place.subject)
-                    if self._version is None
-                    else self._client.version(place.subject, self._version, deleted=True)
+                    if version is None
+                    else self._client.version(place.subject, version, deleted=True)
                 )
             except NotRegisteredError:  # The subject is deleted.
                 return None

@@ -79,6 +79,11 @@ class JsonReader(RegistrySerializer):
         """Return the versions that may once have been the newest for the data that it has read. It blocks."""
         return self._history.versions() if self._history else []
 
+    def newest_versions(self) -> dict[str, int]:
+        """Return the version that counts as the newest in each subject of the data that it has read."""
+        newest = dict(self._history.newest) if self._history else {}
+        return {subject: newest[subject].version for subject in sorted(newest)}
+
     def origin(self, data: bytes) -> tuple[tuple[str, ...], str]:
         """Return the subjects and the record name of data that it has decoded. Either is empty if it is not
         known, as both are without `learns_origins`.

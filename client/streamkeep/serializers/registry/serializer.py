@@ -188,6 +188,7 @@ class RegistrySerializer:
         version: int | None = None,
         *,
         keeps_symbols: Container[str] = ENUM_FORMATS,
+        pinned: Mapping[str, int] | None = None,
     ) -> Self:
         """Return a serializer that reads a topic's keys or values, as `part` says, with the names and the
         defaults of their subject's newest version, or of `version`. One with a reader's schema keeps to that.
@@ -197,7 +198,9 @@ class RegistrySerializer:
         follower = object.__new__(type(self))  # `copy` would use `__reduce__`, which calls the constructor.
         vars(follower).update(vars(self))
         follower._decoders, follower._lookups, follower._awaited_ids = {}, {}, set()
-        follower._history = History(self._client, topic, part, warn, version, keeps_symbols=keeps_symbols)
+        follower._history = History(
+            self._client, topic, part, warn, version, keeps_symbols=keeps_symbols, pinned=pinned
+        )
         return follower
 
     def _reader(self, data: bytes) -> Reader:
