@@ -202,7 +202,7 @@ class Readers:
     async def _finish_jobs(self):
         await self._ship(finishes=True)
         info = await self._world.admin.describe_queue(QUEUE)
-        assert not (info.backlog or info.leased or info.waiting), info
+        assert not (info.is_incomplete or info.backlog or info.leased or info.waiting), info
 
     async def _table(self):
         async with Consumer(self._world.client) as consumer:
