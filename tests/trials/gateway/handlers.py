@@ -155,6 +155,9 @@ class Case:
                 (self._folder / "go-on").touch()
                 first.process.send_signal(signal.SIGCONT)
             self._wait(lambda: set(self._values("ended")) == set(self._sent), "all records")
+            if self._example != "read":
+                # One member may have done all the work. Until another has started, SIGTERM would kill it.
+                self._wait(self._have_all_joined, "every member to join")
             for each in self._members:
                 assert each.stop(signal.SIGTERM) == 0, each.errors
         return f"{len(self._sent)} handled, {self._check()} repeated{waited}"
@@ -212,6 +215,17 @@ class Case:
         waited_s = time.perf_counter() - began_s
         assert self._size is SHORT or waited_s < 60, f"the second member was starved for {waited_s:.0f} s"
         return waited_s
+
+    def _have_all_joined(self):
+        """The examples' client ids end with their process ids."""
+        is_queue = self._example == "work"
+        described = (
+            self._admin.describe_queue(self._group)
+            if is_queue
+            else self._admin.describe_groups([self._group])[self._group]
+        )
+        joined = {each.client_id.rpartition("-")[2] for each in described.members}
+        return joined >= {str(each.process.pid) for each in self._members}
 
     def _has_failed_twice(self):
         if len(self._values("failed")) < 2 and set(self._values("ended")) == set(self._sent):
