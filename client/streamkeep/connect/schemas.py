@@ -106,6 +106,10 @@ class SchemaDecoder:
         found = {part: self._follower(topic, part).newest_versions() for part in ("key", "value")}
         return {part: each for part, each in found.items() if each}
 
+    def has_kept_symbols(self, topic: str) -> bool:
+        """Return whether any of the topic's records has kept a symbol that the newest version lacks."""
+        return any(self._follower(topic, part).has_kept_symbols() for part in ("key", "value"))
+
     def _follower(self, topic: str, part: str, version: int | None = None) -> JsonReader:
         """Return the reader that gives a topic's keys or values the form of a version, or of the newest."""
         if (topic, part, version) not in self._followers:

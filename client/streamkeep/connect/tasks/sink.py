@@ -272,7 +272,10 @@ class SinkRun:
         await self._commit(buffer, span.start, plan)
 
     async def _layout_of(self, span: Range) -> str:
-        return await self._layouts.store(self._writer.schema_versions(span.partition.topic))
+        writer, topic = self._writer, span.partition.topic
+        return await self._layouts.store(
+            writer.schema_versions(topic), has_kept_symbols=writer.has_kept_symbols(topic)
+        )
 
     async def _write_due(self, limits: Batching) -> None:
         buffers = sorted(self._input.owned(), key=lambda each: -each.memory_bytes)

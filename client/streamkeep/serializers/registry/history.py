@@ -14,7 +14,12 @@ from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.avro_resolving import Retired
 from streamkeep.serializers.registry.client import NotRegisteredError, Place, RegistryClient, Version
 from streamkeep.serializers.registry.formats import DescriptorFormat
-from streamkeep.serializers.registry.protobuf_resolving import later_changes, later_json, later_typed
+from streamkeep.serializers.registry.protobuf_resolving import (
+    KeepsSymbol,
+    later_changes,
+    later_json,
+    later_typed,
+)
 
 T = TypeVar("T")
 
@@ -83,6 +88,7 @@ class History:
         self._warned: set[int] = set()
         self.newest: dict[str, Version] = {}
         """By subject. It is fetched again only for a record of a still newer version."""
+        self.has_kept_symbols = False
 
     def newer_than(self, schema_id: int) -> Version | None:
         """Return the newest version of the schema's subject, or None if there is no newer one. It blocks."""
@@ -134,8 +140,8 @@ class History:
 
             return read
 
-        plain, keeps_symbols = own_reader(own), "PROTOBUF" in self._keeps_symbols
-        if (resolved := _resolved_reader(own, newest, self._retired, keeps_symbols=keeps_symbols)) is None:
+        plain, keeps_symbol = own_reader(own), partial(self._keep_symbol, "PROTOBUF")
+        if (resolved := _resolved_reader(own, newest, self._retired, keeps_symbol)) is None:
             return plain
         return resolved._replace(
             decode=attempt(resolved.decode, plain.decode),
@@ -143,8 +149,14 @@ class History:
             type_name=plain.type_name,
         )
 
+    def _keep_symbol(self, schema_format: str) -> bool:
+        """Return whether a symbol that the newest version lacks is kept, and remember if it is."""
+        is_kept = schema_format in self._keeps_symbols
+        self.has_kept_symbols |= is_kept
+        return is_kept
+
     def _retired(self, enum: str, symbol: str, default: str) -> str:
-        if "AVRO" in self._keeps_symbols:
+        if self._keep_symbol("AVRO"):
             return symbol
         if (enum, symbol) not in self._replaced_symbols:
             self._replaced_symbols.add((enum, symbol))
@@ -166,10 +178,10 @@ class History:
         return usual or [each for each in places if each.subject.startswith(f"{self._topic}-")] or places
 
 
-def _resolved_reader(own: Any, newest: Any, retired: Retired, *, keeps_symbols: bool) -> Reader | None:
+def _resolved_reader(own: Any, newest: Any, retired: Retired, keeps_symbol: KeepsSymbol) -> Reader | None:
     """Return None if the newest version is about something else, as in a subject with several types.
 
-    `retired` decides on the symbols that Avro's newest version lacks, and `keeps_symbols` on Protobuf's.
+    `retired` decides on the symbols that Avro's newest version lacks, and `keeps_symbol` on Protobuf's.
     """
     if isinstance(own, AvroFormat) and isinstance(newest, AvroFormat):
         is_related = own.type.kind == "union" or reading_branch(newest.type, own.type)
@@ -186,7 +198,7 @@ def _resolved_reader(own: Any, newest: Any, retired: Retired, *, keeps_symbols: 
 
     changes = reading(lambda old, later: later_changes(old.DESCRIPTOR, later), lambda _old: NO_CHANGES)
     return Reader(
-        reading(partial(later_json, keeps_symbols=keeps_symbols), message_json),
-        reading(partial(later_typed, keeps_symbols=keeps_symbols), typed_message),
+        reading(partial(later_json, keeps_symbol=keeps_symbol), message_json),
+        reading(partial(later_typed, keeps_symbol=keeps_symbol), typed_message),
         changes=changes,
     )

@@ -17,20 +17,20 @@ from streamkeep.datatypes.declarations import ColumnType, struct_type
 from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.messages import message_json, typed_message
 
+KeepsSymbol = Callable[[], bool]
+"""Is asked at each symbol that the later version lacks. With False, the symbol becomes its number."""
 
-def later_json(old: Message, later: Any, *, keeps_symbols: bool = True) -> Any:
-    """Like `message_json`, for the descriptor `later`. Raises ValueError if it cannot be resolved.
 
-    Without `keeps_symbols`, a symbol that `later` lacks becomes its number.
-    """
+def later_json(old: Message, later: Any, keeps_symbol: KeepsSymbol = lambda: True) -> Any:
+    """Like `message_json`, for the descriptor `later`. Raises ValueError if it cannot be resolved."""
     new = message_json(_reparsed(old, later))
-    return _with_dropped(new, message_json(old), later, old.DESCRIPTOR, keeps_symbols=keeps_symbols)
+    return _with_dropped(new, message_json(old), later, old.DESCRIPTOR, keeps_symbol)
 
 
-def later_typed(old: Message, later: Any, *, keeps_symbols: bool = True) -> tuple[ColumnType, Any]:
+def later_typed(old: Message, later: Any, keeps_symbol: KeepsSymbol = lambda: True) -> tuple[ColumnType, Any]:
     """Like `typed_message`, for the descriptor `later`."""
     (new_type, new_value), (old_type, old_value) = typed_message(_reparsed(old, later)), typed_message(old)
-    value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR, keeps_symbols=keeps_symbols)
+    value = _with_dropped(new_value, old_value, later, old.DESCRIPTOR, keeps_symbol)
     return _cached_type(new_type, old_type, later, old.DESCRIPTOR), value
 
 
@@ -89,10 +89,10 @@ def _merged(
     return merged
 
 
-def _with_dropped(new: Any, old: Any, later: Any, earlier: Any, *, keeps_symbols: bool) -> Any:
+def _with_dropped(new: Any, old: Any, later: Any, earlier: Any, keeps_symbol: KeepsSymbol) -> Any:
     if later is None or earlier is None or later.file.package == "google.protobuf":
         return new
-    nested = partial(_with_dropped, keeps_symbols=keeps_symbols)
+    nested = partial(_with_dropped, keeps_symbol=keeps_symbol)
     if isinstance(new, list) and isinstance(old, list):
         return [nested(*pair, later, earlier) for pair in zip(new, old, strict=True)]
     if not (isinstance(new, dict) and isinstance(old, dict)):
@@ -102,8 +102,10 @@ def _with_dropped(new: Any, old: Any, later: Any, earlier: Any, *, keeps_symbols
         return {key: nested(each, old.get(key), *items) for key, each in new.items()}
     merged = _merged(new, old, later, earlier, nested)
     for old_name, name, symbols in _fields_with_dropped_symbols(later, earlier):
-        if keeps_symbols and old.get(old_name) is not None:
-            merged[name] = _with_symbols(old[old_name], symbols)
+        if old.get(old_name) is not None:
+            written = _with_symbols(old[old_name], symbols)
+            if written != merged.get(name) and keeps_symbol():
+                merged[name] = written
     return merged
 
 
