@@ -7,6 +7,7 @@ import pytest
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.blocking import Admin, Producer
+from streamkeep.errors import OffsetOutOfRangeError
 from streamkeep.streams import ProcessingError, daily, hopping, session, sliding, total, tumbling
 from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
 from streamkeep.streams.runtime.state_marks import group_offsets
@@ -246,3 +247,24 @@ def test_no_loss_of_input_makes_a_rebuilt_window_partial(shop, lose, caplog):
     shop.run(version)
     assert counts(shop)[earlier:] == [(300, 1)]
     assert "their first records may have been deleted" in caplog.text
+
+
+def test_input_that_is_lost_during_the_lead_in_stops_the_run_and_its_advice_gives_no_partial_window(shop):
+    def version(shop, poison=0):
+        shop.orders().peek(lambda time: 1 / (time - poison)).window(tumbling("100ms")).count().to(shop.out)
+
+    sell(shop, 105, 115, 125, 145)
+    shop.run(version, finish=False)
+    shop.reset(since_ms=140)
+    with pytest.raises(ProcessingError):
+        shop.run(lambda it: version(it, poison=115))
+    delete_orders(shop, before=2)
+    with pytest.raises(OffsetOutOfRangeError) as raised:
+        shop.run(version)
+    assert (
+        f"streamctl streams reset {shop.name} --to-datetime 1970-01-01T00:00:00.140Z" in raised.value.advice
+    )
+    shop.reset(since_ms=140)
+    sell(shop, 310)
+    shop.run(version)
+    assert counts(shop) == [(300, 1)]

@@ -19,7 +19,7 @@ from streamkeep.producer.producer import Producer, RelayProducer
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import STATEFUL, Role
-from streamkeep.streams.engine.task import Commit, OffsetMetadata, TaskSpec
+from streamkeep.streams.engine.task import Commit, OffsetMetadata, TaskSpec, metadata_of
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import restore
@@ -29,9 +29,10 @@ from streamkeep.streams.runtime.repartition_marks import RepartitionMarks
 from streamkeep.streams.runtime.source_watch import SourceWatch
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copies, separation_error
+from streamkeep.streams.topology.changes import time_text
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import StreamkeepError, TransactionAbortedError
+from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, TransactionAbortedError
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
@@ -95,6 +96,7 @@ class Session:
         self._repartitions = RepartitionMarks(client, deployment, self._copies)
         self._sources = SourceWatch(client, deployment.layout.graph, environment)
         self._consumed: dict[TopicPartition, int] = {}
+        self._lead_in_ends: dict[TopicPartition, int] = {}
         self._resources = AsyncExitStack()
         self._advertised_as = ""
 
@@ -119,9 +121,25 @@ class Session:
             await self.restore_only(())
 
     async def poll(self, wanted: Collection[TopicPartition], timeout_s: float) -> Polled:
-        polled = await poll(self.member, wanted, timeout_s)
+        try:
+            polled = await poll(self.member, wanted, timeout_s)
+        except OffsetOutOfRangeError as error:
+            error.advice = self._advice_during_lead_in() or error.advice
+            raise
         await self._sources.read(self.member, polled, wanted)
         return polled
+
+    def _advice_during_lead_in(self) -> str | None:
+        """Return what to do about lost input while open windows are being rebuilt, or None at other times."""
+        member, reprocessing = self.member, self.deployment.about.reprocessing
+        is_rebuilding = any(member.position(it) < self._lead_in_ends.get(it, 0) for it in member.assignment())
+        if reprocessing is None or not is_rebuilding:
+            return None
+        return (
+            "Open windows are being rebuilt after a reset, and moving the group's offsets would make them "
+            "partial. Repeat the reset, which leaves out those that have lost records: streamctl streams "
+            f"reset {self.environment.options.name} --to-datetime {time_text(reprocessing.since_ms)}"
+        )
 
     # --- restoring ---
 
@@ -173,6 +191,7 @@ class Session:
             await self._sources.begin(offsets, unread=starts)
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
+                self._lead_in_ends[each] = metadata_of(start).lead_in_end
             opened.pop_all()
         by_topic = {each.topic: backend for each, backend in backends.items()}
         # Even an idle task must replace marks that an earlier release left out or an operator overruled.
