@@ -1,15 +1,17 @@
 """A reset to a time emits the open windows as an undisturbed run does, and repeats nothing else too early."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
+from streamctl.errors import error_text
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.blocking import Admin, Producer
-from streamkeep.errors import OffsetOutOfRangeError
-from streamkeep.streams import ProcessingError, daily, hopping, session, sliding, total, tumbling
+from streamkeep.streams import ProcessingError, StateError, daily, hopping, session, sliding, total, tumbling
 from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
+from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_marks import group_offsets
 from tests.integration.test_streams_deployments import Shop, cluster, shop
 
@@ -249,22 +251,54 @@ def test_no_loss_of_input_makes_a_rebuilt_window_partial(shop, lose, caplog):
     assert "their first records may have been deleted" in caplog.text
 
 
-def test_input_that_is_lost_during_the_lead_in_stops_the_run_and_its_advice_gives_no_partial_window(shop):
-    def version(shop, poison=0):
-        shop.orders().peek(lambda time: 1 / (time - poison)).window(tumbling("100ms")).count().to(shop.out)
+def failing_at(time):
+    def version(shop):
+        shop.orders().peek(lambda it: 1 / (it - time)).window(tumbling("100ms")).count().to(shop.out)
 
+    return version
+
+
+def interrupt_rebuilding(shop, *, has_committed):
     sell(shop, 105, 115, 125, 145)
-    shop.run(version, finish=False)
+    shop.run(failing_at(0), finish=False)
     shop.reset(since_ms=140)
-    with pytest.raises(ProcessingError):
-        shop.run(lambda it: version(it, poison=115))
-    delete_orders(shop, before=2)
-    with pytest.raises(OffsetOutOfRangeError) as raised:
-        shop.run(version)
-    assert (
-        f"streamctl streams reset {shop.name} --to-datetime 1970-01-01T00:00:00.140Z" in raised.value.advice
-    )
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(ProcessingError):
+        if not has_committed:
+            patch.setattr(Session, "commit", AsyncMock(side_effect=ProcessingError("killed")))
+        shop.run(failing_at(115))
+
+
+@pytest.mark.parametrize("has_committed", [True, False])
+@pytest.mark.parametrize("first_kept", [2, 3, 4])
+def test_input_lost_during_a_rebuild_stops_the_run_and_the_advice_gives_no_partial_window(
+    shop, has_committed, first_kept
+):
+    interrupt_rebuilding(shop, has_committed=has_committed)
+    delete_orders(shop, before=first_kept)
+    with pytest.raises(StateError) as raised:
+        shop.run(failing_at(0))
+    assert error_text(raised.value).endswith(f"reset {shop.name} --to-datetime 1970-01-01T00:00:00.140Z")
     shop.reset(since_ms=140)
     sell(shop, 310)
-    shop.run(version)
+    shop.run(failing_at(0))
     assert counts(shop) == [(300, 1)]
+
+
+def test_a_topic_that_is_recreated_before_the_first_commit_of_a_rebuild_stops_the_run(shop):
+    interrupt_rebuilding(shop, has_committed=False)
+    lose_the_topic(shop)
+    with pytest.raises(StateError, match="created again"):
+        shop.run(failing_at(0))
+
+
+def test_a_topic_that_is_recreated_after_a_rebuild_is_read_from_its_beginning(shop):
+    def version(shop):
+        shop.orders().key_by(lambda _: "a").window(tumbling("100ms")).count().to(shop.out)
+
+    sell(shop, 105, 115, 145)
+    shop.run(version, finish=False)
+    shop.reset(since_ms=140)
+    shop.run(version, finish=False)
+    lose_the_topic(shop)
+    shop.run(version)
+    assert counts(shop) == [(100, 4)]

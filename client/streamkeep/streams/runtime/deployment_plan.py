@@ -16,7 +16,7 @@ from streamkeep.streams.options import Options
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
 from streamkeep.streams.runtime.fill_plan import plan_filling
-from streamkeep.streams.runtime.input_gaps import describe_gaps, find_intact_times
+from streamkeep.streams.runtime.input_gaps import describe_gaps, find_intact_times, find_lead_in_starts
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import (
@@ -109,12 +109,13 @@ async def plan_deployment(client: Client, graph: Graph, options: Options) -> Pla
 
 async def _check_reprocessed_input(client: Client, layout: Layout, reprocessing: Reprocessing) -> list[str]:
     """Return warnings of the records that the first start after a reset to a time lacks. Set the reset's
-    `intact_from`, so that no process emits an open window that cannot be rebuilt whole.
+    `intact_from` and `lead_in_starts`, so that no process emits an open window that is not rebuilt whole.
     """
     starts = {it: time for it, time in read_from(layout, reprocessing).items() if it in layout.external}
     gaps = await describe_gaps(client, starts)
     try:
         reprocessing.intact_from = await find_intact_times(client, layout, reprocessing)
+        reprocessing.lead_in_starts = await find_lead_in_starts(client, layout, reprocessing)
     except StreamkeepError as error:
         gaps.append(f"Open windows may lack records; their input could not be checked: {error.message}")
     return gaps

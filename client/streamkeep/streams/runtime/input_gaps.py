@@ -72,6 +72,22 @@ async def find_intact_times(client: Client, layout: Layout, reprocessing: Reproc
     return found
 
 
+async def find_lead_in_starts(
+    client: Client, layout: Layout, reprocessing: Reprocessing
+) -> dict[str, dict[int, ReadPosition]]:
+    """Return the `lead_in_starts` of a reset to a time, whose `intact_from` is set."""
+    admin, times, found = ClusterAdmin(client), plan_lead_in(layout, reprocessing).starts, {}
+    for topic, count in (await partition_counts(admin, times)).items():
+        origin_id = (await client.metadata.topic(topic, timeout_s=client.request_timeout_s)).origin_id
+        partitions = [TopicPartition(topic, each) for each in range(count)]
+        ends = await _offsets(admin, partitions, "latest")
+        found[topic] = {
+            each.partition: ReadPosition(origin_id, ends[each] if first < 0 else first, times[topic])
+            for each, first in (await _offsets(admin, partitions, AtTime(times[topic]))).items()
+        }
+    return found
+
+
 async def _last_lost_time(
     client: Client, partition: TopicPartition, read: ReadPosition | None, since_ms: int, disorder_ms: int
 ) -> int:

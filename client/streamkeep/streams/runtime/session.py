@@ -19,20 +19,20 @@ from streamkeep.producer.producer import Producer, RelayProducer
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import STATEFUL, Role
-from streamkeep.streams.engine.task import Commit, OffsetMetadata, TaskSpec, metadata_of
+from streamkeep.streams.engine.task import Commit, TaskSpec
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import restore
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep.streams.runtime.polling import Polled, join, poll
+from streamkeep.streams.runtime.rebuild import Rebuild
 from streamkeep.streams.runtime.repartition_marks import RepartitionMarks
 from streamkeep.streams.runtime.source_watch import SourceWatch
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.state_marks import StateMarks, differs_from_copies, separation_error
-from streamkeep.streams.topology.changes import time_text
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, TransactionAbortedError
+from streamkeep_common.errors import StreamkeepError, TransactionAbortedError
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
@@ -94,9 +94,9 @@ class Session:
         self._unacknowledged: list[Deliveries] = []
         self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
         self._repartitions = RepartitionMarks(client, deployment, self._copies)
+        self._rebuild = Rebuild(client, deployment, self.member, self._copies)
         self._sources = SourceWatch(client, deployment.layout.graph, environment)
         self._consumed: dict[TopicPartition, int] = {}
-        self._lead_in_ends: dict[TopicPartition, int] = {}
         self._resources = AsyncExitStack()
         self._advertised_as = ""
 
@@ -121,25 +121,10 @@ class Session:
             await self.restore_only(())
 
     async def poll(self, wanted: Collection[TopicPartition], timeout_s: float) -> Polled:
-        try:
+        with self._rebuild.explaining_loss():
             polled = await poll(self.member, wanted, timeout_s)
-        except OffsetOutOfRangeError as error:
-            error.advice = self._advice_during_lead_in() or error.advice
-            raise
         await self._sources.read(self.member, polled, wanted)
         return polled
-
-    def _advice_during_lead_in(self) -> str | None:
-        """Return what to do about lost input while open windows are being rebuilt, or None at other times."""
-        member, reprocessing = self.member, self.deployment.about.reprocessing
-        is_rebuilding = any(member.position(it) < self._lead_in_ends.get(it, 0) for it in member.assignment())
-        if reprocessing is None or not is_rebuilding:
-            return None
-        return (
-            "Open windows are being rebuilt after a reset, and moving the group's offsets would make them "
-            "partial. Repeat the reset, which leaves out those that have lost records: streamctl streams "
-            f"reset {self.environment.options.name} --to-datetime {time_text(reprocessing.since_ms)}"
-        )
 
     # --- restoring ---
 
@@ -186,30 +171,17 @@ class Session:
                     f"Start over: streamctl streams reset {self.environment.options.name}",
                 )
             starts = await self.deployment.first_offsets(self.member, sorted({*spec.inputs} - {*offsets}))
-            offsets |= await self._with_lead_in(starts)
+            offsets |= await self._rebuild.with_lead_in(starts)
             offsets |= await self._expired_tables(spec, offsets, backends)
+            self._rebuild.begin(offsets)
             await self._sources.begin(offsets, unread=starts)
             for each, start in offsets.items():
                 self.member.start_at(each, start.offset)
-                self._lead_in_ends[each] = metadata_of(start).lead_in_end
             opened.pop_all()
         by_topic = {each.topic: backend for each, backend in backends.items()}
         # Even an idle task must replace marks that an earlier release left out or an operator overruled.
         is_committed = all(committed.values()) and not self._repartitions.topics
         return Restored(by_topic, offsets, is_committed)
-
-    async def _with_lead_in(
-        self, starts: Mapping[TopicPartition, int]
-    ) -> dict[TopicPartition, CommittedOffset]:
-        """Return the first offsets, moved back to the records of the windows that a reset has left open."""
-        offsets = {each: CommittedOffset(start) for each, start in starts.items()}
-        times = self.environment.lead_in.starts
-        wanted = {each: times[each.topic] for each in starts if each.topic in times}
-        for each, first in (await self.member.offsets_for_times(wanted) if wanted else {}).items():
-            if first is not None and first < starts[each]:
-                metadata = msgspec.json.encode(OffsetMetadata(lead_in_end=starts[each]))
-                offsets[each] = CommittedOffset(first, metadata.decode())
-        return offsets
 
     async def _expired_tables(
         self,

@@ -92,7 +92,7 @@ class OpenWindows(Struct):
 
 
 class ReadPosition(Struct):
-    """A committed offset, with its topic's origin id and the latest event time before it."""
+    """An offset, with its topic's origin id and the latest event time before it."""
 
     origin_id: bytes
     offset: int
@@ -118,6 +118,8 @@ class Reprocessing(Struct):
     """For the streams that have lost records of open windows, the time from which they have them all. The
     first start after the reset finds it.
     """
+    lead_in_starts: dict[str, dict[int, ReadPosition]] = {}
+    """Where that start found the lead-in to begin. A partition without a commit is read from there."""
 
 
 class TableOutput(Struct):
