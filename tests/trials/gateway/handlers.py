@@ -155,11 +155,7 @@ class Case:
                 (self._folder / "go-on").touch()
                 first.process.send_signal(signal.SIGCONT)
             self._wait(lambda: set(self._values("ended")) == set(self._sent), "all records")
-            if self._example != "read":
-                # One member may have done all the work. Until another has started, SIGTERM would kill it.
-                self._wait(self._have_all_joined, "every member to join")
-            for each in self._members:
-                assert each.stop(signal.SIGTERM) == 0, each.errors
+            self._stop_members()
         return f"{len(self._sent)} handled, {self._check()} repeated{waited}"
 
     def _start(self, stack, member, handler):
@@ -215,6 +211,14 @@ class Case:
         waited_s = time.perf_counter() - began_s
         assert self._size is SHORT or waited_s < 60, f"the second member was starved for {waited_s:.0f} s"
         return waited_s
+
+    def _stop_members(self):
+        """One member may have done all the work. SIGTERM would kill another that is still starting."""
+        if self._example != "read":
+            self._wait(self._have_all_joined, "every member to join")
+        for each in self._members:
+            status = each.stop(signal.SIGTERM)
+            assert status == 0, f"{each.name} exited with {status}: {each.errors}"
 
     def _have_all_joined(self):
         """The examples' client ids end with their process ids."""
