@@ -302,3 +302,27 @@ def test_a_topic_that_is_recreated_after_a_rebuild_is_read_from_its_beginning(sh
     lose_the_topic(shop)
     shop.run(version)
     assert counts(shop) == [(100, 4)]
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+@pytest.mark.parametrize("graces", [("0ms", "50ms"), ("50ms", "0ms")])
+def test_a_program_that_changes_before_the_first_commit_of_a_rebuild_emits_no_partial_window(
+    shop, monkeypatch, graces, is_lost
+):
+    def with_grace(grace):
+        return lambda shop: shop.orders().window(tumbling("100ms"), grace=grace).count(name="w").to(shop.out)
+
+    earlier, later = map(with_grace, graces)
+    sell(shop, 105, 115, 125, 145)
+    shop.run(earlier, finish=False)
+    shop.reset(since_ms=140)
+    with monkeypatch.context() as patch, pytest.raises(ProcessingError):
+        patch.setattr(Session, "commit", AsyncMock(side_effect=ProcessingError("killed")))
+        shop.run(earlier)
+    delete_orders(shop, before=2 if is_lost else 0)
+    if is_lost or graces[0] == "0ms":
+        with pytest.raises(StateError, match="Repeat the reset"):
+            shop.run(later)
+        shop.reset(since_ms=140)
+    shop.run(later)
+    assert counts(shop) == ([] if is_lost else [(100, 4)])

@@ -65,13 +65,17 @@ class Rebuild:
         assert self._about.reprocessing is not None
         topic = partition.topic
         start = self._about.reprocessing.lead_in_starts.get(topic, {}).get(partition.partition)
-        if start is None or start.time != self._times[topic]:
+        if start is None:
             return None
-        if start.origin_id == (await origin_ids(self._client, [topic]))[topic]:
+        if start.origin_id != (await origin_ids(self._client, [topic]))[topic]:
+            problem = f"topic '{topic}' was deleted and created again"
+        elif self._times[topic] < start.time:
+            problem = f"the program has changed, and needs earlier records of topic '{topic}'"
+        else:
             return start.offset
-        if copy_key(partition) not in await self._copies.all(wait=False):
-            raise self._loss(f"topic '{topic}' was deleted and created again")
-        return None
+        if copy_key(partition) in await self._copies.all(wait=False):
+            return None  # It has been read since the reset, and now starts again for another reason.
+        raise self._loss(problem)
 
     def _loss(self, message: str) -> StateError:
         if (reprocessing := self._about.reprocessing) is None:
