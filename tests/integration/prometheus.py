@@ -21,6 +21,17 @@ from tests.support.waiting import DEADLINE_S
 
 MONITORING = Path(__file__).parents[2] / "deploy" / "monitoring"
 NAMESPACE = "test"
+ABOUT_THE_MACHINE = {
+    "StreamkeepDiskAlmostFull",
+    "StreamkeepDiskFillingUp",
+    "StreamkeepEventLoopLate",
+    "StreamkeepManyElections",
+    "StreamkeepSlowWrites",
+}
+"""These rightly fire, for minutes, if other programs fill the disk or starve the servers.
+
+tests/unit/deploy/test_alerts.py checks them with made-up series.
+"""
 
 
 def program(name: str) -> str:
@@ -94,10 +105,20 @@ class Prometheus:
         await self._until(firing, f"{alerts} do not fire")
 
     async def until_calm(self) -> None:
-        async def is_calm() -> bool:
-            return not (await self._get("alerts"))["alerts"]
+        """Wait until no alert fires, apart from those about the machine."""
+        firing: set[str] = set()
 
-        await self._until(is_calm, "alerts fire though all is well")
+        async def is_calm() -> bool:
+            nonlocal firing
+            found = (await self._get("alerts"))["alerts"]
+            firing = {each["labels"]["alertname"] for each in found} - ABOUT_THE_MACHINE
+            return not firing
+
+        try:
+            await self._until(is_calm, "alerts fire though all is well")
+        except AssertionError as error:
+            error.add_note(", ".join(sorted(firing)))
+            raise
 
     async def _until(self, condition: Any, what: str) -> None:
         try:
