@@ -15,6 +15,7 @@ from tests.integration.cli.test_cli_prepare import prepare
 def keys(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY", raising=False)
     Path("keys").write_text("AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n")
     bucket = "--bucket s3://archive/shop --tier-options region=near --tier-credentials keys"
     prepare(f"a --use {bucket} --vault s3://vault --vault-credentials machine")
@@ -49,3 +50,12 @@ def test_another_cluster_has_no_default_bucket():
 def test_a_url_needs_no_context_file():
     config_path().write_text("not TOML")
     assert locate(Invocation(), "s3://other", "", None) == Place("s3://other")
+
+
+@pytest.mark.parametrize("url", ["s3://archive/shop", "s3://archive/shop/one-cluster"])
+def test_a_url_is_opened_with_the_environments_keys_if_it_has_any(keys, monkeypatch, url):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "operator")
+    assert locate(Invocation(), url, "", None).credentials == keys
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    assert locate(Invocation(), url, "", None) == Place(url, "region=near", "environment")
+    assert locate(Invocation(), None, "", None).credentials == keys

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -14,7 +15,7 @@ from streamctl.contexts.target import find_target
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, usage_errors
 from streamkeep_common.bucket_urls import checked_bucket_url
-from streamkeep_common.seams.buckets.configuration import ENVIRONMENT, MACHINE
+from streamkeep_common.seams.buckets.configuration import ENVIRONMENT, MACHINE, has_keys
 
 Purpose = Literal["bucket", "vault"]
 
@@ -77,6 +78,9 @@ def locate(
             f"Missing argument: a bucket's URL. It can be left out only in the context of a cluster that was "
             f"prepared with --{default}."
         )
+    if url is not None and has_keys(url.partition(":")[0], os.environ):
+        # Scripts rely on these keys, and the folder's may be outdated, or valid only on the machines.
+        credentials = credentials or ENVIRONMENT
     with usage_errors():
         return completed(url or known[default].url, options, credentials, known)
 

@@ -113,20 +113,33 @@ def configure(
         raise ValueError(f"tier_options: {scheme}:// buckets have no option {foreign[0]}")
     variables = environment if key_file is None else _file_variables(key_file)
     _check_together(chosen)
-    keys = {
-        key: value
-        for key, names in _KEYS[scheme].items()
-        if (value := next(filter(None, (variables.get(name, "").strip() for name in (*names, key))), ""))
-    }
+    keys = _keys_in(scheme, variables)
     if is_machine:
         return StoreConfiguration(chosen, tuple(keys.values()))
-    kind = next((kind for kind, needed in _SUFFICIENT[scheme].items() if keys.keys() >= set(needed)), None)
+    kind = _sufficient_kind(scheme, keys)
     if kind is None:
         raise ValueError(_lack_of_keys(scheme, "the environment" if key_file is None else "its file"))
     if scheme != "gs" and not all(value.isascii() and value.isprintable() for value in keys.values()):
         raise ValueError("tier_credentials: a key contains a character that no key has")
     forced = {"credential_type": kind} if scheme == "az" else {}
     return StoreConfiguration(chosen | keys | forced, tuple(keys.values()))
+
+
+def has_keys(scheme: str, environment: Mapping[str, str]) -> bool:
+    """Return whether the environment has all the keys that an object store of this kind needs."""
+    return scheme in _KEYS and _sufficient_kind(scheme, _keys_in(scheme, environment)) is not None
+
+
+def _keys_in(scheme: str, variables: Mapping[str, str]) -> dict[str, str]:
+    return {
+        key: value
+        for key, names in _KEYS[scheme].items()
+        if (value := next(filter(None, (variables.get(name, "").strip() for name in (*names, key))), ""))
+    }
+
+
+def _sufficient_kind(scheme: str, keys: Mapping[str, str]) -> str | None:
+    return next((kind for kind, needed in _SUFFICIENT[scheme].items() if keys.keys() >= set(needed)), None)
 
 
 def _check_together(options: Mapping[str, str]) -> None:
