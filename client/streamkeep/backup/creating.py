@@ -17,7 +17,7 @@ from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
 from streamkeep.backup.attempts import Attempt, reported_attempt
 from streamkeep.backup.defaults import chosen_defaults
-from streamkeep.backup.earlier import Earlier, other_clusters_with_records, read_earlier
+from streamkeep.backup.earlier import Earlier, has_gone_on_without, other_clusters_with_records, read_earlier
 from streamkeep.backup.pieces import MismatchError, Piece
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
 from streamkeep.mirror.catalog import admin_of, describe_topics
@@ -434,7 +434,7 @@ class _Creation:
         # Until its restore has ended, a replacement without records of its own is as empty as before.
         if not (unrestored and stored.is_empty(backup)):
             backup.predecessors.extend(earlier.predecessors)
-        await self._add_omissions(backup, topics, earlier, unrestored)
+        await self._add_omissions(backup, folder, topics, earlier, unrestored)
         await self._add_verifiers(backup)
         await self._check_for_lost_cluster(backup, folder)
         return backup
@@ -463,7 +463,12 @@ class _Creation:
             )
 
     async def _add_omissions(
-        self, backup: StoredBackup, selected: Collection[str], earlier: Earlier, unrestored: Collection[str]
+        self,
+        backup: StoredBackup,
+        folder: str,
+        selected: Collection[str],
+        earlier: Earlier,
+        unrestored: Collection[str],
     ) -> None:
         point = backup.point
         unselected = await describe_topics(
@@ -473,6 +478,9 @@ class _Creation:
         mirrors = {*self._mirrors, *unselected}.difference(left_out)
         lost = earlier.lost_mirrors(mirrors.difference(unrestored))
         hidden = await self._hidden_topics() if backup.acls else []
+        is_otherwise_whole = not (left_out or hidden or unrestored)
+        if lost and is_otherwise_whole and await has_gone_on_without(self._archive, folder, lost, point):
+            lost = []  # A prune still keeps the last copy of each of `mirrors`.
         scope = BackupScope(
             left_out=sorted([*left_out, *lost, *unrestored]),
             has_hidden_topics=bool(hidden),

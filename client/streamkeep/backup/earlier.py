@@ -10,8 +10,10 @@ from streamkeep.backup.archive import Archive, Backup
 from streamkeep.backup.reports import BackupError
 from streamkeep.backup.stored import accounts_for_mirrors
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.topics import DIVERGED_SUFFIX
 from streamkeep_proto.v1.backup_pb2 import WholeBackup
 from streamkeep_proto.v1.metadata_pb2 import Predecessor
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 _logger = get_logger(__name__)
 
@@ -64,6 +66,40 @@ def _last_whole(backup: Backup) -> WholeBackup | None:
         return WholeBackup(topics=sorted(backup.info.topics))
     scope = backup.stored.scope
     return scope.last_whole if scope.HasField("last_whole") else None
+
+
+async def has_gone_on_without(
+    archive: Archive, folder: str, moved: Collection[str], point: RestorePoint
+) -> bool:
+    """Return whether the cluster has taken records between a backup that lacked `moved` topics and `point`.
+
+    Its backups are then more than what a failback has left. If they stayed partial, every copy and restore
+    would pass over those records, in favour of a whole backup that grows ever older.
+    """
+    try:
+        async with aclosing(archive.read_leniently(await archive.backups_in(folder))) as backups:
+            async for backup in backups:
+                if isinstance(backup, Backup) and _lacks_only_mirrors(backup):
+                    is_after_move = not set(moved) <= set(backup.info.topics)
+                    return is_after_move and _has_grown(backup.stored.point, point)
+    except BackupError as error:
+        _logger.warning("could not read the earlier backups: %s", error.message)
+    return False
+
+
+def _lacks_only_mirrors(backup: Backup) -> bool:
+    scope = backup.stored.scope
+    return not scope.has_hidden_topics and set(scope.left_out) <= set(scope.mirrors)
+
+
+def _has_grown(before: RestorePoint, after: RestorePoint) -> bool:
+    """Return whether a topic has new records, other than those that a failback has cut from a mirror."""
+    ends = {each.topic_id: sum(it.end_offset for it in each.partitions) for each in before.topics}
+    return any(
+        sum(it.end_offset for it in each.partitions) > ends.get(each.topic_id, 0)
+        for each in after.topics
+        if not each.topic.endswith(DIVERGED_SUFFIX)
+    )
 
 
 async def other_clusters_with_records(archive: Archive, folder: str) -> list[str]:

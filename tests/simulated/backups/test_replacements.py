@@ -389,6 +389,41 @@ async def test_backups_of_what_a_failback_leaves_stay_partial_and_displace_no_wh
     assert whole.name not in await names_in(world.archive()) and whole.name in await names_in(vault)
 
 
+@pytest.mark.parametrize("begins", ["before the move", "after the move"])
+def test_a_cluster_that_goes_on_without_its_moved_topics_has_its_new_records_copied_and_restored(begins):
+    async def story(world):
+        east, vault = world.east, new_vault(world)
+
+        async def night():
+            name = await back_up(world, east)
+            await copy_backup(world.archive(), vault)
+            await prune_copies(vault, keep=1)
+            return (await world.archive().find(name)).info
+
+        await east.admin.alter_topic_defaults(set={"tier": "on"})
+        await world.create_topic("idle", 1)
+        await east.write("idle", [b"old"])
+        if begins == "before the move":
+            await world.create_topic("logs", 1)
+        config = await disaster(world)
+        last_with_moved = await night()
+        await world.operate(fail_over, config)
+        await world.operate(failback, config)
+        assert (await night()).is_partial and (await night()).is_partial
+        if begins == "after the move":
+            await world.create_topic("logs", 1)
+        for value in (b"a", b"b"):
+            await east.write("logs", [value])
+            await back_up(world, east, topics=["logs"])
+            newest = await night()
+            assert await names_in(vault) == [last_with_moved.name, newest.name]
+            assert (await vault.find(topics=())).info.name == newest.name
+        await world.restore(bucket=vault.bucket, topics=["logs"])
+        assert await world.west.values("logs") == [[b"a", b"b"]]
+
+    with_a_bucket(story)()
+
+
 async def as_of_release_0_7_0(world, name):
     backup = await world.archive().find(name)
     backup.stored.ClearField("defaults")
