@@ -271,3 +271,19 @@ async def test_a_closed_channel_stops_trying_the_port(grpc):
         (retry,) = channel._retries
         await channel.close()
         assert retry.cancelled()
+
+
+@pytest.mark.parametrize(("has_returned", "brief_s"), [(True, 1e9), (True, 0.0), (False, 1e9)])
+async def test_a_return_to_a_port_that_connects_but_does_not_carry_replication_is_undone(
+    grpc, monkeypatch, has_returned, brief_s
+):
+    monkeypatch.setattr(record_network, "BRIEF_S", brief_s)
+    async with listening(RecordNetwork(grpc)) as listener:
+        network, were_direct = RecordNetwork(grpc), []
+        if has_returned:
+            network.resume(listener.address, record_network.RETRY_S)
+        for _ in range(2):  # A follower closes its channel when the leader falls silent, and dials again.
+            channel = network.dial(listener.address)
+            were_direct.append(await is_direct(channel.open(REPLICATE)))
+            await channel.close()
+        assert were_direct == [True, not (has_returned and brief_s)]
