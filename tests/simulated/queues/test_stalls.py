@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from streamctl.cluster import Cluster
 from streamctl.reports.problems import warnings
 from streamctl.reports.workloads import workload_problems
 from streamkeep import PauseQueue, Producer, QueueConsumer, Retry, Schedule
+from streamkeep_broker.groups.queues.reader import TopicReader
 from tests.simulated.mirror_operations.scenes import fail_over
 from tests.simulated.queues.test_redefinition import restart
 from tests.simulated.queues.test_share_sessions import ACCEPT, QUEUE, with_group
@@ -228,3 +230,16 @@ async def test_the_jobs_of_a_mirror_count_only_after_a_failover(regions):
     await stays_calm(west, 90)
     await regions.operate(fail_over, config)
     await warns_after_a_minute(west, NO_WORKERS)
+
+
+def test_jobs_for_later_are_searched_once_however_often_their_queue_is_described():
+    async def story(world):
+        await world.admin.create_queue("q", "t")
+        for due in (DAY, timedelta(seconds=150), DAY):
+            await world.send([b"later"], due=[due])
+        await stays_calm(world, 40)
+        with patch.object(TopicReader, "old_frame", side_effect=AssertionError("a batch was read again")):
+            await stays_calm(world, 110)
+        await warns_after_a_minute(world, NO_WORKERS)
+
+    on_cluster(story)

@@ -5,6 +5,21 @@ Nothing is stored, so a new host starts from 0. Workers then get time to find it
 
 from __future__ import annotations
 
+import math
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class LaterJobs:
+    """A partition's first unread jobs, which a search has found not to be ready before `ready_ms`."""
+
+    premise: tuple[object, ...]
+    """The first offset, and whatever else must stay the same for that to hold."""
+    end_offset: int
+    ready_ms: float = math.inf
+    cost: int = 0
+    """How much of a search's limit they use."""
+
 
 class StallClock:
     """Takes monotonic times. It is shown the queue's state only now and then, and errs towards less time."""
@@ -12,6 +27,8 @@ class StallClock:
     def __init__(self, now_s: float) -> None:
         self.active_s = now_s
         """When a worker last took a job or reported an outcome, or was not expected to."""
+        self.later_jobs: dict[int, LaterJobs] = {}
+        """By partition. Otherwise each description would decode them again, and evict workers' batches."""
         self._was_excused = False
         self._untimed_since_s: float | None = None
 

@@ -6,6 +6,7 @@ from bisect import bisect_left
 
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.queues.stall_clock import LaterJobs
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
@@ -50,19 +51,38 @@ class _UnreadSearch:
     def wait_ms(self, partition: int, unread: range) -> int:
         """Return how long the partition's first ready job has waited. Unseen jobs count as ready."""
         delay_ms = 0 if partition == DEAD_LETTERS else self._queue.definition.delay_ms
-        offset = unread.start
-        while offset < unread.stop:
+        later = self._known_later_jobs(partition, unread, delay_ms)
+        self._jobs_left -= later.cost
+        while (offset := later.end_offset) < unread.stop:
             if self._jobs_left <= 0:
                 return self._unread_ms - delay_ms
             if (frame := self._queue.reader.old_frame(partition, offset, allows_stale=True)) is None:
                 self.is_fetching = True
                 return self._unread_ms - delay_ms
-            self._jobs_left -= max(_MIN_BATCH_JOBS, len(frame.offsets), frame.decoded_bytes // _JOB_BYTES)
+            cost = max(_MIN_BATCH_JOBS, len(frame.offsets), frame.decoded_bytes // _JOB_BYTES)
+            self._jobs_left -= cost
             ready_ms = self._first_ready_ms(frame, range(offset, unread.stop), partition, delay_ms)
             if ready_ms is not None and ready_ms <= self._now_ms:
                 return min(self._unread_ms, self._now_ms - ready_ms)
-            offset = frame.next_offset
+            later.end_offset, later.cost = min(frame.next_offset, unread.stop), later.cost + cost
+            if ready_ms is not None:
+                later.ready_ms = min(later.ready_ms, ready_ms)
         return 0
+
+    def _known_later_jobs(self, partition: int, unread: range, delay_ms: int) -> LaterJobs:
+        """Return how far earlier searches have come, or the beginning if their result no longer holds."""
+        header, known = self._queue.state.header, self._queue.stall_clock.later_jobs
+        premise = unread.start, delay_ms, header.topic_id, header.dead_letters_id
+        later = known.get(partition)
+        if (
+            later
+            and later.premise == premise
+            and later.end_offset <= unread.stop
+            and self._now_ms < later.ready_ms
+        ):
+            return later
+        known[partition] = LaterJobs(premise, unread.start)
+        return known[partition]
 
     def _first_ready_ms(self, frame: Frame, unread: range, partition: int, delay_ms: int) -> int | None:
         """Return the earliest time at which an unread job of the batch is ready, or None if it has none."""
