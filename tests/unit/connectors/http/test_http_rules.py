@@ -1,6 +1,7 @@
 import html
 import json
 import re
+from base64 import b64encode
 from urllib.parse import quote, quote_plus
 
 import httpx2
@@ -139,6 +140,59 @@ def test_a_secret_in_base64_is_hidden_whichever_of_its_characters_a_server_escap
     url = {"query": f"http://h/?code={encoded}", "password": f"http://u:{encoded}@h"}.get(place, "http://h")
     secrets = RequestSecrets([httpx2.URL(url)], [secret] if place == "header" else [])
     assert "wxy" not in secrets.hide(f"unknown code {ESCAPES[escape](secret)}")
+
+
+LAYERS = ESCAPES | {
+    "a parameter": quote_plus,
+    "HTML": html.escape,
+    "HTML's names": lambda text: text.replace("/", "&sol;").replace("+", "&plus;"),
+    "JavaScript": lambda text: text.replace("/", r"\x2F").replace("+", r"\x2B"),
+}
+
+
+@pytest.mark.parametrize("outer", ["PHP's JSON", "a parameter", "HTML"])
+@pytest.mark.parametrize("inner", LAYERS)
+def test_a_secret_is_hidden_if_a_proxy_escapes_the_servers_answer_again(inner, outer):
+    secret = "wxy/wxy+wxy=="
+    shown = RequestSecrets([], [secret]).hide(LAYERS[outer](f"unknown {LAYERS[inner](secret)}"))
+    assert "wxy" not in shown
+    assert "unknown" in shown
+
+
+@pytest.mark.parametrize("secret", ["wxyä😀wxy", r"wxy\nwxy", "wxy%41wxy", "wxy&amp;wxy", "wxy\\"])
+@pytest.mark.parametrize("quoted", [str, repr, json.dumps, html.escape, quote_plus])
+def test_a_password_that_is_not_ascii_or_looks_escaped_is_hidden(secret, quoted):
+    secrets = RequestSecrets([httpx2.URL(f"http://u:{quote(secret, safe='')}@h")], [])
+    assert "wxy" not in secrets.hide(f"wrong: {quoted(secret)}")
+
+
+def test_a_secret_is_hidden_in_a_response_in_utf_16():
+    text = "wrong: wxyzwxyz".encode("utf-16").decode(errors="replace")
+    assert RequestSecrets([], ["wxyzwxyz"]).hide(text).endswith("wrong: [hidden]")
+
+
+@pytest.mark.parametrize(
+    ("target", "header", "quoted"),
+    [
+        ("/bot123:AAwx-yz_wxyz/send", "", "123:AAwx-yz_wxyz"),
+        ("/3f2b8c1e-55aa-4c1d-9e0f-1a2b3c4d5e6f", "", "3f2b8c1e-55aa-4c1d-9e0f-1a2b3c4"),
+        ("/?key=sesame", "", "sesame"),
+        ("/", 'Token token="wxyzwxyz"', "wxyzwxyz"),
+        ("/", "Key shop:wxyzwxyz,eu", "wxyzwxyz"),
+        ("/", "Bearer live_9wxyzwxyzwxyz", "wxyzwxyzwxyz"),
+        ("/", "Bearer wXyZwxYzWxyzwXyz", "wXyZwxYzWxyzwX"),
+        ("/", "Basic " + b64encode(b"me:sesame").decode(), "sesame"),
+    ],
+)
+def test_a_secret_is_hidden_if_a_server_quotes_only_a_part_of_its_value(target, header, quoted):
+    secrets = RequestSecrets([httpx2.URL(f"http://h{target}")], [header])
+    assert secrets.hide(f"unknown {quoted}").replace("123:", "") == "unknown [hidden]"
+
+
+def test_an_explanation_without_secrets_keeps_its_escapes_and_the_names_in_a_query():
+    url = httpx2.URL("http://h/?query=INSERT%20INTO%20page_visits%20FORMAT%20JSONEachRow")
+    text = r'page_visits: cannot parse "100%25 \"a\" &amp; \u00e4" as JSONEachRow'
+    assert RequestSecrets([url], ["Basic ?a"]).hide(text) == text
 
 
 def test_a_servers_explanation_keeps_the_short_words_of_the_url():
