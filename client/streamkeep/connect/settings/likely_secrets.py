@@ -21,6 +21,12 @@ _TOKEN = re.compile(
     r"(?=[0-9]*[A-Za-z])(?=[A-Za-z]*[0-9])[A-Za-z0-9]{12,}|(?=[a-z]*[A-Z])(?=[A-Z]*[a-z])[A-Za-z]{20,}"
 )
 """A run of characters that is unlikely to be a word or a number."""
+_SHORT_TOKEN = re.compile(r"(?:.*?(?:[0-9](?=[a-z])|[a-z](?=[0-9]))){3}", re.IGNORECASE)
+"""Changes between letters and digits three times, which a name such as `orders2024` does not."""
+_BEFORE_TOKEN = re.compile(r"/(?:(?:web)?hooks?|key|token|push)(?=/)", re.IGNORECASE)
+_LETTERS_AND_DIGITS = re.compile(r"(?=.*[0-9])(?=.*[A-Za-z])[A-Za-z0-9]+")
+_API_VERSION = re.compile(r"v[0-9]+(p[0-9]+)?(alpha|beta)[0-9]*")
+_SHORT_WORD = re.compile(r"[\w-]{6,64}")
 _WEB_URL = re.compile(
     r"\s*(?:(?:http|ws)s?://(?P<login>[^/?#]*@)?[^/?#]*|\0(?=[/?]))(?P<target>.*)", re.I | re.S
 )
@@ -56,7 +62,7 @@ def _looks_secret(path: tuple[str, ...], text: str) -> bool:
     if url := _WEB_URL.match(text):
         return _has_secret(url["login"] or "", url["target"])
     if path[0].endswith("headers") and len(path) > 1:
-        return _is_secret_pair(path[-1], text) or _TOKEN.search(text) is not None
+        return is_secret_pair(path[-1], text) or _TOKEN.search(text) is not None
     return _is_literal(text) and _SECRET_NAME.search(path[-1]) is not None
 
 
@@ -64,11 +70,24 @@ def _has_secret(login: str, target: str) -> bool:
     return (
         _is_literal(login)
         or _TOKEN.search(unquote_plus(target)) is not None
-        or any(_is_secret_pair(name, value) for name, value in _PARAMETER.findall(target))
+        or any(is_secret_pair(name, value) for name, value in _PARAMETER.findall(target))
+        or _has_short_token(unquote_plus(target))
     )
 
 
-def _is_secret_pair(name: str, value: str) -> bool:
+def _has_short_token(target: str) -> bool:
+    """Less evidence is needed in the part of a path that follows a name such as `hooks`."""
+    _, *after_name = _BEFORE_TOKEN.split(target.partition("?")[0], maxsplit=1)
+    return any(map(_SHORT_TOKEN.match, _words(target))) or any(
+        map(_LETTERS_AND_DIGITS.fullmatch, _words("".join(after_name)))
+    )
+
+
+def _words(text: str) -> list[str]:
+    return [each for each in _SHORT_WORD.findall(text) if not _API_VERSION.fullmatch(each)]
+
+
+def is_secret_pair(name: str, value: str) -> bool:
     """In a request, unlike among a table's settings, a `key` is usually a password."""
     return _is_literal(value) and (name.lower().endswith("key") or _SECRET_NAME.search(name) is not None)
 
