@@ -5,6 +5,9 @@ const grpc = require('@grpc/grpc-js');
 const proto = require('@grpc/proto-loader').loadSync(`${__dirname}/gateway.proto`, { longs: Number, defaults: true });
 const { GatewayService } = grpc.loadPackageDefinition(proto).streamkeep.gateway.v1;
 
+// Of the fields of a `oneof`, only the last would arrive.
+const ALTERNATIVES = { NewRecord: ['dueMs', 'dueAfterMs'], Join: ['group', 'queue'] };
+
 // The library sends whatever it is given: it drops unknown fields, reads a string as base64, and takes an object for
 // no value, which is a tombstone. So every request goes through `checked`, which encodes it or throws a TypeError.
 function checked(type, message, path = type) {
@@ -18,18 +21,33 @@ function checked(type, message, path = type) {
     else if (Array.isArray(value)) result[name] = Array.from(value, (each, index) => checkedField(field, each, `${place}[${index}]`));
     else throw new TypeError(`${place} must be an array`);
   }
+  const chosen = (ALTERNATIVES[type] ?? []).filter(name => name in result);
+  if (chosen.length > 1) throw new TypeError(`${path} must not have both ${chosen.join(' and ')}`);
   if (type === 'NewRecord' && message.value === undefined) throw new TypeError(`${path} needs a value, or null for a tombstone`);
   if (type === 'Header' && typeof message.name !== 'string') throw new TypeError(`${path} needs a name`);
   return result;
 }
 
-function checkedField({ type, typeName }, value, path) {
+function checkedField({ name, type, typeName }, value, path) {
   if (type === 'TYPE_MESSAGE') return checked(typeName, value, path);
   if (type === 'TYPE_BYTES') return encoded(value, path);
   if (type === 'TYPE_ENUM') return checkedEnum(typeName, value, path);
-  if (!type.includes('INT') || Number.isFinite(value)) return value;
-  if (['string', 'bigint'].includes(typeof value) && /^-?\d+$/.test(value)) return String(value);
-  throw new TypeError(`${path} must be a number, not ${value}`);
+  return type.includes('INT') ? checkedInteger(type, name.endsWith('Ms') ? wholeTime(type, value) : value, path) : value;
+}
+
+// A computed time may have a fraction, and a delay may be over already.
+function wholeTime(type, value) {
+  if (!Number.isFinite(value)) return value;
+  return Math.trunc(type === 'TYPE_UINT64' ? Math.max(0, value) : value);
+}
+
+// The library would drop a fraction, and the bits that do not fit.
+function checkedInteger(type, value, path) {
+  const isInteger = ['number', 'string', 'bigint'].includes(typeof value) && /^-?\d+$/.test(value);
+  if (!isInteger) throw new TypeError(`${path} must be an integer, not ${value}`);
+  const bits = Number(type.slice(-2)), fitted = type.includes('UINT') ? BigInt.asUintN : BigInt.asIntN;
+  if (fitted(bits, BigInt(value)) !== BigInt(value)) throw new TypeError(`${path} is out of range: ${value}`);
+  return typeof value === 'number' ? value : String(value);
 }
 
 function checkedEnum(type, value, path) {
@@ -43,7 +61,8 @@ function encoded(value, path) {
   if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
   if (value instanceof ArrayBuffer) return Buffer.from(value);
   if (typeof value === 'string' || typeof value === 'bigint') return Buffer.from(String(value));
-  return Buffer.from(JSON.stringify(value, (_, part) => {
+  return Buffer.from(JSON.stringify(value, function (name, part) {
+    if (part === null && this[name] instanceof Date) throw new TypeError(`${path} has an invalid Date`);
     const kind = Object.prototype.toString.call(part).slice(8, -1);
     const isKept = kind === 'Number' ? Number.isFinite(part) : /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind);
     if (!isKept) throw new TypeError(`${path} has a value that JSON cannot hold: ${kind === 'Number' ? part : kind}`);

@@ -34,7 +34,12 @@ REFUSED = [
         f"{{ value: {it} }}"
         for it in ("undefined", "NaN", "() => 1", "Promise.resolve()", "{ a: new Map() }")
     ),
+    "{ value: new Date('soon') }",
+    "{ value: { at: new Date(NaN) } }",
     "{ key: 'ana' }",
+    "{ value: 'a', dueMs: Date.now() + 60000, dueAfterMs: 0 }",
+    *(f"{{ value: 'a', partition: {it} }}" for it in ("0.7", "2 ** 32", "'4294967296'")),
+    "{ value: 'a', timestampMs: 2n ** 64n + 5n }",
     "{ value: 'a', dueAfter: 5 }",
     "{ value: 'a', dueMs: new Date() }",
     "{ value: 'a', dueAfterMs: '5s' }",
@@ -95,10 +100,37 @@ async def test_a_format_that_the_proto_lacks_is_refused(cluster, gateway, topic,
     assert output.count("valueFormat must be one of FORMAT_UNSPECIFIED, FORMAT_REGISTRY") == 3
 
 
+async def test_a_computed_time_may_have_a_fraction_or_be_over(gateway, topic, tmp_path):
+    program = f"""
+    const {{ publish, member }} = require('./gateway'), topic = '{topic}', delays = [-5, 0.5];
+    publish({{ topic, records: [{{ value: 'a', dueMs: null, dueAfterMs: 1.5, partition: '0' }}] }});
+    member({{ topics: [topic], group: undefined, queue: topic }}, async (jobs, answer) => {{
+      for await (const {{ ackId }} of jobs) {{
+        if (!delays.length) process.exit();
+        answer({{ postpones: [{{ ackId, afterMs: delays.pop() }}] }});
+      }}
+    }});
+    """
+    code, _, errors = await node(gateway, tmp_path / "node", program)
+    assert code == 0, errors
+
+
+async def test_a_member_cannot_name_both_a_group_and_a_queue(gateway, topic, tmp_path):
+    await gateway.publish(topic, b"job")
+    program = f"""
+    require('./gateway').member({{ topics: ['{topic}'], group: 'a', queue: '{topic}' }}, async jobs => {{
+      for await (const job of jobs) process.exit();
+    }});
+    """
+    code, _, errors = await node(gateway, tmp_path / "node", program)
+    assert (code, "must not have both group and queue" in errors) == (1, True), errors
+
+
 @pytest.mark.parametrize(
     ("answer", "message"),
     [
         ("postpones: [{ ackId: job.ackId, dueAfterMs: 5000 }]", "has no field dueAfterMs"),
+        ("acks: [job.ackId + 0.5]", "acks[0] must be an integer"),
         ("rejects: [job.ackId]", "rejects[0] must be an object"),
     ],
 )
