@@ -5,6 +5,7 @@ import pytest
 from streamkeep.connect import Refused
 from tests.connectors.postgres.capture import ITEMS, Capture, details_of, eventually, fill
 from tests.connectors.postgres_server import NEWEST, PostgresServer
+from tests.connectors.silent_relay import SilentRelay
 
 SYNCING = {"sync_replication_slots": "on", "hot_standby_feedback": "on", "wal_receiver_status_interval": "1s"}
 
@@ -64,3 +65,15 @@ async def test_a_promoted_standby_that_lacks_captured_changes_is_noticed(capture
     capture.config["on_lost_slot"] = "snapshot"
     await capture.run()
     assert not capture.differences()
+
+
+async def test_a_standby_that_goes_silent_does_not_hold_up_the_reader(capture, primary, standby):
+    await capture.run()
+    async with SilentRelay(standby.port).listening() as relay:
+        relay.silent_after = b"pg_replication_slots"
+        capture.config["dsn"] = primary.main.url.replace(
+            f":{primary.port}", f":{primary.port},127.0.0.1:{relay.port}"
+        )
+        await capture.run(fill(2, 2))
+        assert relay.is_silent
+    assert capture.history() == "r1 c2"

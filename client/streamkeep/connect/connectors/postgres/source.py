@@ -49,7 +49,7 @@ class Postgres(Settings, Source[JsonOffset]):
     async def check(self) -> None:
         async with self._installation() as installation:
             await installation.check()
-            async with self._server.connect(replication="database") as replication:
+            async with self._server.connect(SILENCE_LIMIT_S, replication="database") as replication:
                 try:
                     await installation.check_slot(replication, partial(self._stored_offset, wait=False))
                 except Refused:
@@ -70,9 +70,13 @@ class Postgres(Settings, Source[JsonOffset]):
         transforms: Sequence[Transform],
     ) -> AsyncGenerator[CapturedTable]:
         output = FORMATS[self.format](self.context.name, "", RealClock())
-        async with self._installation(reads_tables=True) as installation:
-            for table in await define_tables(installation.database, self._names):
-                yield CapturedTable(installation.database, table, output, transforms, self.context)
+        async with (
+            self._installation() as installation,
+            self._server.connect() as reading,
+            _repeating(partial(installation.database.run, "select"), HEALTH_INTERVAL_S, self._stop_waiting),
+        ):
+            for table in await define_tables(reading, self._names):
+                yield CapturedTable(reading, table, output, transforms, self.context)
 
     async def initial_topics(self) -> Sequence[str]:
         return list(self._names.topics)
@@ -106,11 +110,15 @@ class Postgres(Settings, Source[JsonOffset]):
         return Server(self.dsn, self._names.application)
 
     @asynccontextmanager
-    async def _installation(self, *, reads_tables: bool = False) -> AsyncIterator[Installation]:
+    async def _installation(self) -> AsyncIterator[Installation]:
         with translated_errors():
-            async with self._server.connect(None if reads_tables else SILENCE_LIMIT_S) as database:
+            async with self._server.connect(SILENCE_LIMIT_S) as database:
                 offsets = OffsetStore(self.context.client, self.context.id)
                 yield Installation(database, self, self._names, offsets)
+
+    def _stop_waiting(self, _error: Exception) -> None:
+        """The connection that watches the server has failed, so the others get a limit too."""
+        self._server.limit_silence(SILENCE_LIMIT_S)
 
     async def _stored_offset(self, *, wait: bool) -> Offset | None:
         """Return the connector's committed offset, or None if it has no offset or this principal may not read
@@ -143,9 +151,16 @@ class Postgres(Settings, Source[JsonOffset]):
         await health.report()
         await installation.unpublish_unsafe_and_check()
         replication = await stack.enter_async_context(self._server.connect(replication="database"))
+        stream = ReplicationStream(replication, clock)
+
+        def abort(error: Exception) -> None:
+            stream.abort(error)
+            # While it creates the slot or copies, the task waits in queries, and would not see that error.
+            self._stop_waiting(error)
+
+        await stack.enter_async_context(_repeating(health.report, HEALTH_INTERVAL_S, abort))
         self.context.details["phase"] = "opening the slot (a new one waits for open transactions to end)"
         start = await installation.start(replication, stored)
-        stream = ReplicationStream(replication, clock)
         await stream.start(self._names, start.lsn)
         # Check again: until this session held the slot, another one could have advanced it.
         if gap := installation.slot.gap_after(start, await installation.slot.state()):
@@ -155,13 +170,7 @@ class Postgres(Settings, Source[JsonOffset]):
         async def confirm() -> None:
             stream.confirm(progress.stored_lsn)
 
-        def abort(error: Exception) -> None:
-            stream.abort(error)
-            # During a copy the reader waits on other connections, and would never see the stream's error.
-            self._server.limit_silence(SILENCE_LIMIT_S)
-
         await stack.enter_async_context(_repeating(confirm, CONFIRM_INTERVAL_S, abort))
-        await stack.enter_async_context(_repeating(health.report, HEALTH_INTERVAL_S, abort))
         return Reader(
             server=self._server,
             installation=installation,

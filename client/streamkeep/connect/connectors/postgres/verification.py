@@ -56,7 +56,8 @@ class CapturedTable(ComparedTable):
 
     async def backlog(self) -> Offset | bool | None:
         if self._lsn is None:
-            self._lsn = await flushed_lsn(self._database)
+            with translated_errors():
+                self._lsn = await flushed_lsn(self._database)
         entries = {key[1]: value for key, value in (await self._store.read()).items() if len(key) == 2}
         if not entries:
             return True

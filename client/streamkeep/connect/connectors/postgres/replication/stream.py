@@ -30,9 +30,12 @@ class ReplicationStream:
         self._clock = clock
         self._readable = asyncio.Event()
         self._is_waiting = False
+        self._has_started = False
         self._failure: BaseException | None = None
 
     async def start(self, names: Names, lsn: int) -> None:
+        self._raise_failure()
+        self._has_started = True
         publication = quote(names.publication).replace("'", "''")
         options = f"proto_version '1', publication_names '{publication}'"
         self._libpq.send_query(
@@ -58,12 +61,14 @@ class ReplicationStream:
         self._libpq.flush()
 
     def abort(self, failure: BaseException) -> None:
-        """Disconnect immediately, and make later calls raise `failure`."""
+        """Make later calls raise `failure`, and disconnect immediately if the stream has started. Until then,
+        a query may be waiting on the same connection."""
         # PostgreSQL cannot shut down while a replication client is connected.
         if self._failure is None:
             self._stop_waiting()
             self._failure = failure
-            self._libpq.finish()
+            if self._has_started:
+                self._libpq.finish()
 
     def _read_available(self) -> int:
         total = 0

@@ -22,8 +22,10 @@ select slot_name as slot, wal_status, safe_wal_size as safe_wal_bytes,
     (pg_current_wal_flush_lsn() - restart_lsn)::int8 as retained_wal_bytes,
     (select extract(epoch from now() - min(xact_start))::int8 from pg_stat_activity
      where backend_xid is not null) as oldest_transaction_s
-from pg_replication_slots where slot_name = $1
+from pg_replication_slots where slot_name = $1 and confirmed_flush_lsn is not null
 """
+"""Has no row while the slot is being created."""
+_STANDBY_SILENCE_LIMIT_S = 5
 _IDLE_SLOTS_WITH_SAME_NAME = (
     "select slot_name from pg_replication_slots where slot_name ~ $1 and slot_name <> $2 and not active"
 )
@@ -69,7 +71,9 @@ class Health:
         if self._database.major_version < FIRST_VERSION_WITH_FAILOVER:
             return f"not ready: failover slots need PostgreSQL {FIRST_VERSION_WITH_FAILOVER}"
         try:
-            async with self._server.connect(target_session_attrs="standby", connect_timeout="2") as standby:
+            async with self._server.connect(
+                _STANDBY_SILENCE_LIMIT_S, target_session_attrs="standby", connect_timeout="2"
+            ) as standby:
                 copy = await Slot(standby, self._names).state()
         except psycopg.OperationalError:
             return "not ready: no standby is responding"
