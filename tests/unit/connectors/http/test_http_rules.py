@@ -166,9 +166,10 @@ def test_a_password_that_is_not_ascii_or_looks_escaped_is_hidden(secret, quoted)
     assert "wxy" not in secrets.hide(f"wrong: {quoted(secret)}")
 
 
-def test_a_secret_is_hidden_in_a_response_in_utf_16():
-    text = "wrong: wxyzwxyz".encode("utf-16").decode(errors="replace")
-    assert RequestSecrets([], ["wxyzwxyz"]).hide(text).endswith("wrong: [hidden]")
+@pytest.mark.parametrize("escape", LAYERS)
+def test_a_secret_is_hidden_in_a_response_in_utf_16(escape):
+    text = f"wrong: {LAYERS[escape]('wxy/wxy+wxy')}".encode("utf-16").decode(errors="replace")
+    assert re.search(r'wrong: "?\[hidden]"?$', RequestSecrets([], ["wxy/wxy+wxy"]).hide(text))
 
 
 @pytest.mark.parametrize(

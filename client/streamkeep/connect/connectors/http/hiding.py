@@ -23,10 +23,10 @@ _WORD = re.compile(rf"[A-Za-z0-9_+-]{{{_TOKEN_LENGTH},}}")
 _UNLIKE_A_NAME = re.compile(r"[0-9]|(?:[a-z][A-Z].*?){3}")
 _ESCAPE = re.compile(
     r"(?P<bytes>(?:(?:%|\\x)[0-9a-f]{2})+)|(?P<utf16>(?:\\u[0-9a-f]{4})+)|(?P<entity>&#?\w{1,12};)"
-    r"|\\(?!\w)|\0",
+    r"|\\(?!\w)",
     re.IGNORECASE | re.ASCII,
 )
-"""An escape of a URL, JSON or HTML. A NUL is what lies between the letters of a response in UTF-16."""
+"""An escape of a URL, JSON or HTML."""
 _MAX_LAYERS = 5
 
 
@@ -99,6 +99,7 @@ def _slices(word: str) -> Iterator[str]:
 
 def _unescaped(text: str) -> str:
     """Undo all escapes. They come in layers if, say, a proxy puts a server's JSON into a string."""
+    text = text.replace("\0", "")  # They lie between the letters of a response in UTF-16.
     for _ in range(_MAX_LAYERS):
         text = _ESCAPE.sub(_meaning, text)
     return text
