@@ -128,3 +128,15 @@ def test_the_picture_has_every_topic_and_step():
         "t0 --> s1",
         "s1 --> t1",
     ]
+
+
+def test_a_refusal_does_not_say_that_the_groups_of_a_table_start_empty():
+    def described(aggregate):
+        def build(_, app):
+            app.table("y", key=str, value=int).group_by(str).agg(score=aggregate())
+
+        return about(layout(build))
+
+    with pytest.raises(TopologyError, match="score=mean") as refusal:
+        check_compatible("a", described(total), described(mean))
+    assert "their joins and their groups are then filled again" in refusal.value.advice

@@ -309,7 +309,7 @@ def check_compatible(app: str, stored: About, current: About, deleted: Container
             f"application '{app}' is incompatible with its stored state: {summary}",
             advice="A renamed step keeps its state if you pass the old name as name=. "
             f"`streamctl streams reset {app} --step {' --step '.join(problems)}` drops {dropped}. "
-            "Tables and their joins are then filled again; "
+            "Tables, their joins and their groups are then filled again; "
             "other steps start empty, and their results replace the earlier ones. "
             "Without --step it drops all state, and the inputs are read again from the beginning.",
         )
