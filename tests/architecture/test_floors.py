@@ -50,6 +50,12 @@ def test_the_extra_all_has_every_other_but_rocksdb_and_the_frameworks() -> None:
     assert named == extras.keys() - {"all", "rocksdb", "django", "celery"}
 
 
+def test_the_extra_celery_is_enough_to_fork_and_to_log_in() -> None:
+    """Celery's default pool forks, and the guide's URL has a password."""
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert {*extras["fork"], *extras["scram"]} <= {*extras["celery"]}
+
+
 def test_the_registry_looks_only_for_libraries_that_its_extra_installs(monkeypatch) -> None:
     """The development environment has more, so no other test notices."""
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
