@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import time
+from pathlib import Path
 
 from celery import Celery
 from kombu import Exchange, Queue
@@ -60,6 +61,10 @@ def add_tasks(app, ledger_path):
         while not os.path.exists(until_path):  # noqa: PTH110
             time.sleep(0.02)
         note(text)
+
+    @app.task(shared=False, name="read")
+    def read(path):
+        return Path(path).read_text()
 
     @app.task(shared=False, name="crash", ignore_result=True, reject_on_worker_lost=True)
     def crash(is_whole_worker):

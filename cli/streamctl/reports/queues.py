@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -66,7 +67,7 @@ class DeadLetter(NamedTuple):
     error: str | None
     traceback: str | None = None
     task: str | None = None
-    """The Django task that the record calls, if any."""
+    """The task of Django or Celery that the record calls, if any."""
 
 
 class FoundQueues(NamedTuple):
@@ -175,10 +176,22 @@ def _task_of(value: bytes | None) -> str | None:
     if value is None or len(value) > MAX_CALL_BYTES:
         return None
     try:
-        task = Call.decode(value).task[:MAX_TASK_CHARACTERS]
+        task = (_celery_task_of(value) or Call.decode(value).task)[:MAX_TASK_CHARACTERS]
     except ValueError:
         return None
     return task if task.isprintable() else None  # JSON can express surrogates, which UTF-8 cannot.
+
+
+def _celery_task_of(value: bytes) -> str | None:
+    """Return `NAME[ID]`, as the worker's log has it, if the value is a message of Celery."""
+    try:
+        message = json.loads(value)
+    except (ValueError, RecursionError):
+        return None
+    match message:
+        case {"headers": {"task": str(name), "id": str(task_id)}}:
+            return f"{name}[{task_id}]"
+    return None
 
 
 # --- data and tables ---

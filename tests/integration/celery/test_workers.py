@@ -13,6 +13,7 @@ from streamkeep.testing import Cluster
 from streamkeep_celery import UnroutableError
 from tests.support.celery_shop import ODD_NAME
 from tests.support.celery_workers import Shop, kill, stop, url_of
+from tests.support.cli.program import Streamctl
 from tests.support.documents import TIMEOUT_S
 from tests.support.web_services import until
 
@@ -148,6 +149,23 @@ def test_beat_sends_its_tasks(shop):
     shop.start("beat", "beat", beat_schedule={"often": {"task": "mark", "schedule": 0.2, "args": ["tick"]}})
     shop.worker("one", "--pool=solo", "--without-mingle")
     until(lambda: shop.notes().count("tick") >= 2)
+
+
+def test_dead_letters_name_their_tasks_and_a_failed_one_can_be_repeated(
+    shop, cluster, admin, prefix, tmp_path
+):
+    shop.settings["task_acks_on_failure_or_timeout"] = False
+    queue, missing = f"{prefix}celery", tmp_path / "missing"
+    failing, unknown = shop.send("read", str(missing)), shop.app.send_task("unknown")
+    shop.worker("one", "--without-mingle")
+    until(lambda: admin.describe_queue(queue).dead == 2)
+    streamctl = Streamctl(tmp_path, cluster.bootstrap)
+    listed = streamctl("queue", "dead", queue).out.decode()
+    assert f"read[{failing.id}]" in listed and f"unknown[{unknown.id}]" in listed
+
+    missing.write_text("mended")
+    streamctl("queue", "redrive", queue)
+    until(lambda: shop.app.AsyncResult(failing.id).result == "mended")
 
 
 def test_a_task_that_kills_each_child_or_worker_ends_as_a_dead_letter(shop, admin, prefix):
