@@ -1,5 +1,6 @@
 """Tables that the PostgreSQL source or `to_rows` has written are joined rightly on several partitions."""
 
+import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date
@@ -11,8 +12,11 @@ import pytest
 from streamkeep.blocking import Admin, Producer
 from streamkeep.datatypes.row_keys import row_key
 from streamkeep.streams import App, ProcessingError, TopologyError, View, count
+from streamkeep.streams.runtime import key_samples
+from streamkeep.testing import Cluster
 from streamkeep_common.partitioning import positive_murmur2
 from tests.integration.test_streams_deployments import cluster
+from tests.support.waiting import until
 
 __all__ = ["cluster"]
 
@@ -238,3 +242,33 @@ def test_a_record_without_a_key_is_not_the_row_of_none():
     app.table("in", key=str | None, value=int)
     with app.test() as test, pytest.raises(ProcessingError, match="has no key"):
         test.send("in", 1)
+
+
+def test_an_application_resumes_while_the_oldest_records_of_its_source_cannot_be_read(monkeypatch, tmp_path):
+    monkeypatch.setattr(key_samples, "_RESUMING_WAIT_S", 0.5, raising=False)
+    with Cluster(broker_settings={"retention_check_ms": "1000"}) as own, Admin(own.bootstrap) as admin:
+        (bucket := tmp_path / "bucket").mkdir()
+        admin.enable_tier(bucket.as_uri())
+        tables = Tables(own, UUID)
+        source = f"{tables.name}-left"
+
+        def count_new_rows():
+            tables.send("left", partition=0)  # No form fits these keys, so each start looks at them again.
+            app = App(tables.name)
+            app.stream(source, key=UUID, value=int).count().to(f"{tables.name}-out")
+            with ThreadPoolExecutor() as threads:
+                try:
+                    return threads.submit(app.run, own.bootstrap, until="end").result(timeout=20).read
+                finally:
+                    app.stop()
+
+        assert count_new_rows() == len(NUMBERS)
+        admin.alter_topic_settings(
+            source, set={"tier": "on", "tier_upload_ms": "1000", "local_retention_ms": "1000"}
+        )
+        asyncio.run(
+            until(lambda: any(it.local_start_offset for it in admin.describe_tier([source]).partitions))
+        )
+        bucket.rename(tmp_path / "away")
+        bucket.touch()
+        assert count_new_rows() == len(NUMBERS)

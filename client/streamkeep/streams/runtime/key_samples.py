@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing
 from itertools import islice
@@ -18,11 +19,23 @@ from streamkeep.streams.runtime.deployment_plan import Plan
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.postgres_topics import origins_with_row_keys
 from streamkeep.streams.runtime.rollback import StoredRecords
-from streamkeep.streams.topology.key_forms import Forms, KeySample, choose_forms, open_questions, own_rows
+from streamkeep.streams.topology.key_forms import (
+    Copartitioned,
+    Forms,
+    KeySample,
+    choose_forms,
+    open_questions,
+    own_rows,
+)
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.partitioning import positive_murmur2
 
+_logger = get_logger(__name__)
+
 _SAMPLED_RECORDS = 100
+_RESUMING_WAIT_S = 5.0
 
 
 async def find_key_forms(client: Client, plan: Plan) -> Forms:
@@ -33,17 +46,12 @@ async def find_key_forms(client: Client, plan: Plan) -> Forms:
     for part in open_questions(plan.layout):
         if all(topic in recorded for topic in part.internal_topics):
             continue
-        samples = own_rows(graph)
-        for source in part.sources:
-            if sample := await _sample(client, source, plan.existing.get(source.topic, 0)):
-                samples[source.topic] = sample
+        has_run = not stored.isdisjoint(part.internal_topics)
+        if (samples := await _samples(client, plan, part, has_run=has_run)) is None:
+            continue
         unknown = [each.topic for each in part.sources if each.topic not in samples]
         # Steps that have run before may still be running elsewhere, with canonical keys.
-        if (
-            unknown
-            and stored.isdisjoint(part.internal_topics)
-            and await _are_of_postgres(client, plan, unknown)
-        ):
+        if unknown and not has_run and await _are_of_postgres(client, plan, unknown):
             samples |= dict.fromkeys(unknown, KeySample((), {}, is_of_postgres=True))
         used = {
             each.topic: recorded.get(each.topic)
@@ -52,6 +60,29 @@ async def find_key_forms(client: Client, plan: Plan) -> Forms:
         }
         forms |= choose_forms(part, samples, used, stored)
     return forms
+
+
+async def _samples(
+    client: Client, plan: Plan, part: Copartitioned, *, has_run: bool
+) -> dict[str, KeySample] | None:
+    """Return None if steps that have run before cannot read their sources' oldest records now.
+
+    They have no other need of those, which may be in a bucket that is down. They go on placing keys as
+    before, and the check of each key stops a join that would miss rows.
+    """
+    samples = own_rows(plan.layout.graph)
+    try:
+        async with asyncio.timeout(_RESUMING_WAIT_S if has_run else None):
+            for source in part.sources:
+                if sample := await _sample(client, source, plan.existing.get(source.topic, 0)):
+                    samples[source.topic] = sample
+    except (TimeoutError, StreamkeepError) as error:
+        if not has_run:
+            raise
+        topics = ", ".join(each.topic for each in part.sources)
+        _logger.info("cannot read the first keys of %s, and will try at the next start: %r", topics, error)
+        return None
+    return samples
 
 
 async def _are_of_postgres(client: Client, plan: Plan, topics: Sequence[str]) -> bool:
