@@ -57,3 +57,16 @@ async def test_adding_a_column_may_take_longer_than_the_timeout(delivery, target
         asyncio.get_running_loop().call_later(4, cursor.execute, "rollback")
         await delivery.run((1, {"id": 1, "name": "a", "added": 2}))
     assert delivery.rows() == [(1, "a", 2)]
+
+
+@pytest.mark.parametrize("moment", ["immediate", "deferred"], ids=["writing", "committing"])
+@pytest.mark.usefixtures("relay")
+async def test_a_postgresql_that_is_at_work_may_take_longer_than_the_timeout(delivery, target, moment):
+    target.sql(
+        "create function slow() returns trigger language plpgsql "
+        "as 'begin perform pg_sleep(2.5); return null; end'",
+        f"create constraint trigger slow after insert on items initially {moment} "
+        "for each row execute function slow()",
+    )
+    await delivery.run((1, {"id": 1, "name": "a"}))
+    assert delivery.rows() == [(1, "a")]

@@ -89,6 +89,7 @@ def _postgresql_engine(url: sa.URL, timeout_s: int) -> sa.Engine:
     def connect(_dialect: object, _record: object, arguments: Any, options: Any) -> LimitedConnection:
         connection = LimitedConnection.connect(*arguments, **options)
         connection.silence_limit_s = timeout_s
+        connection.connect_again = lambda: LimitedConnection.connect(*arguments, **options)
         return connection
 
     @sa.event.listens_for(engine, "begin")
