@@ -11,6 +11,7 @@ from streamkeep_services.gateway.http import shapes
 from streamkeep_services.gateway.http.exchange import parse_batch
 from streamkeep_services.gateway.http.plain_bodies import split_records, whole_record
 from streamkeep_services.gateway.options import MAX_HTTP_RECORDS
+from streamkeep_services.gateway.rpc import field_counts
 from streamkeep_services.gateway.rpc.field_counts import check_field_counts
 
 # The first record is invalid, so a decoder that had begun with the records would complain of that instead.
@@ -40,7 +41,7 @@ def test_the_most_records_are_accepted_whatever_they_contain():
         (pb.PublishRequest, b"\x12\x80\x80\x20" + b"\x1a\x00" * 2**18, "at most 1024 headers"),
         (pb.ConsumeRequest, b"\x1a\x00" * 200_000, "at most 100000 items"),
         (pb.ReadRequest, b"\x42\x00" * 200_000, "at most 100000 items"),
-        (pb.PublishRequest, b"\xff" * 400_000, "not a PublishRequest"),
+        (pb.PublishRequest, b"\x92" * 400_000, "not a PublishRequest"),
     ],
     ids=["records", "long tags", "headers", "retries", "offsets", "garbage"],
 )
@@ -95,3 +96,11 @@ def test_a_json_key_is_compact_wherever_its_escapes_and_quotes_are():
 def test_a_json_key_with_invalid_text_is_refused(text):
     with pytest.raises(ValueError, match="a key is not JSON"):
         formats.json_key(text)
+
+
+def test_the_fields_of_an_ordinary_large_request_are_not_visited_one_by_one(monkeypatch):
+    visits = []
+    monkeypatch.setattr(field_counts, "_fields", lambda *arguments: visits.append(arguments) or [])
+    record = pb.NewRecord(value=random.Random(1).randbytes(3_000), headers=[{"name": "a"}] * 8)
+    check_field_counts(pb.PublishRequest(records=[record] * 1_000).SerializeToString(), pb.PublishRequest)
+    assert not visits

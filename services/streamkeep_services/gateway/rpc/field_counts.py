@@ -20,6 +20,10 @@ _SINGLE_FIELDS = 32
 _VARINT, _DELIMITED = 0, 2
 _FIXED_BYTES = {1: 8, 5: 4}
 _RECORDS_TAG = pb.PublishRequest.RECORDS_FIELD_NUMBER << 3 | _DELIMITED
+_HEADERS_TAG = pb.NewRecord.HEADERS_FIELD_NUMBER << 3 | _DELIMITED
+_ITEM_STARTS = (_RECORDS_TAG, _HEADERS_TAG, _RECORDS_TAG | 0x80, _HEADERS_TAG | 0x80)
+"""The bytes with which a record or a header can begin, also if its tag is longer than it needs to be."""
+_OTHER_BYTES = bytes(each for each in range(256) if each not in _ITEM_STARTS)
 
 
 class _MalformedError(Exception):
@@ -40,6 +44,10 @@ def check_field_counts(data: bytes, kind: type[Message]) -> None:
 
 
 def _check_publish(data: bytes) -> None:
+    # Visiting each field adds nearly half to the cost of a request. That is needless if it cannot have more
+    # items than a harmless one, in which each takes two bytes.
+    if len(data.translate(None, _OTHER_BYTES)) <= _HARMLESS_BYTES // 2:
+        return
     fields = _fields(data, range(len(data)), MAX_GRPC_RECORDS, "a request may have at most {} records")
     for tag, span in fields:
         if tag == _RECORDS_TAG and len(span) > 2 * MAX_HEADERS_PER_RECORD:
