@@ -25,6 +25,7 @@ from streamkeep.blocking import Producer, QueueConsumer, Schedule
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.platforms import at_fork
+from streamkeep_common.queues import DEFAULT_MAX_FAILURES
 from streamkeep_django.checks import check_options
 from streamkeep_django.project_sentry import project_sentry
 from streamkeep_django.schedules import declared_schedules
@@ -183,7 +184,8 @@ class TaskBackend(BaseTaskBackend):
         options, name = self._options, self.topic(queue_name)
         arguments = {"tls": options.tls, "credentials": options.credentials, **options.worker}
         arguments["interceptors"] = _with_own_interceptors(
-            [*options.worker.get("interceptors", ()), *interceptors]
+            [*options.worker.get("interceptors", ()), *interceptors],
+            gives_up=options.worker.get("max_failures", DEFAULT_MAX_FAILURES) is not None,
         )
         return QueueConsumer(
             options.bootstrap,
@@ -218,11 +220,11 @@ class TaskBackend(BaseTaskBackend):
         return Producer(options.bootstrap, tls=options.tls, credentials=options.credentials, **arguments)
 
 
-def _with_own_interceptors(interceptors: list[JobInterceptor]) -> list[JobInterceptor]:
+def _with_own_interceptors(interceptors: list[JobInterceptor], *, gives_up: bool) -> list[JobInterceptor]:
     if project_sentry() is not None:
         from streamkeep_django.sentry import with_sentry
 
-        interceptors = with_sentry(interceptors)
+        interceptors = with_sentry(interceptors, gives_up=gives_up)
     if stores_results():
         from streamkeep_django.results.recording import DeadLetterRecorder
 

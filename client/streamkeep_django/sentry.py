@@ -21,11 +21,17 @@ _ignore_events_of = getattr(sentry_logging, "ignore_logger_for_events", sentry_l
 
 
 class SentryTasks(SentryWorker):
-    """Names events after their task."""
+    """Names events after their task. With `gives_up`, a task that keeps failing becomes a dead letter."""
+
+    def __init__(self, *, gives_up: bool = True) -> None:
+        self._gives_up = gives_up
 
     @contextmanager
     def _scope(self, job: AnyJob | JobCopy[Any, Any], queue: str) -> Iterator[None]:
-        _ignore_events_of("django.tasks")  # It logs each failed attempt as an error, also in child processes.
+        # Django logs each failed attempt as an error, also in child processes. If no dead letter will
+        # follow, that is all that Sentry can ever learn of the failure.
+        if self._gives_up:
+            _ignore_events_of("django.tasks")
         with super()._scope(job, queue):
             if (call := _call_of(job)) is not None:
                 sentry_sdk.set_tag("task_id", call.id[:MAX_NAME_CHARACTERS])
@@ -43,7 +49,7 @@ def _call_of(job: AnyJob | JobCopy[Any, Any]) -> Call | None:
         return None
 
 
-def with_sentry(interceptors: list[Any]) -> list[Any]:
+def with_sentry(interceptors: list[Any], *, gives_up: bool) -> list[Any]:
     """Add the interceptor, unless the project has given one of its own."""
     has_own = any(isinstance(each, SentryWorker) for each in interceptors)
-    return interceptors if has_own else [SentryTasks(), *interceptors]
+    return interceptors if has_own else [SentryTasks(gives_up=gives_up), *interceptors]

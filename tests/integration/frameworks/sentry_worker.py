@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
 from sentry_sdk.transport import Transport
 
 import streamkeep
@@ -21,8 +22,11 @@ class ToFile(Transport):
                 file.write(json.dumps(event, default=str) + "\n")
 
 
-def set_up_sentry():
-    sentry_sdk.init("http://key@127.0.0.1:9/1", transport=ToFile, auto_enabling_integrations=False)
+def set_up_sentry(event_level=None):
+    logs = [LoggingIntegration(event_level=event_level)] if event_level else []
+    sentry_sdk.init(
+        "http://key@127.0.0.1:9/1", transport=ToFile, integrations=logs, auto_enabling_integrations=False
+    )
 
 
 def handle(job):

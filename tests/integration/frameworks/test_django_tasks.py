@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import logging
 import os
 import subprocess
 import sys
@@ -365,3 +366,11 @@ def test_sentry_gets_one_event_for_a_failed_task_with_only_its_context(project, 
     (event,) = (each for each in project.take_events() if isinstance(each, dict))
     assert event["transaction"] == "task_project.tasks.serve_customer"
     assert event["tags"] == {"bo": "seen", "queue": f"{project.prefix}default", "task_id": failed}
+
+
+def test_sentry_gets_each_failed_attempt_if_the_worker_never_gives_up(project):
+    project.settings["OPTIONS"]["worker"]["max_failures"] = None
+    project.run("succeed_at.enqueue(3)")
+    project.work(SENTRY=True, SENTRY_EVENT_LEVEL=logging.ERROR)  # The default of sentry-sdk 2.
+    events = [each for each in project.take_events() if isinstance(each, dict)]
+    assert [each["transaction"] for each in events] == ["task_project.tasks.succeed_at"] * 2

@@ -17,4 +17,4 @@ TASKS = {
 if given.get("SENTRY"):
     import sentry_worker
 
-    sentry_worker.set_up_sentry()
+    sentry_worker.set_up_sentry(given.get("SENTRY_EVENT_LEVEL"))
