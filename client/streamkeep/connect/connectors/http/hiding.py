@@ -36,10 +36,7 @@ class RequestSecrets:
     def __init__(self, urls: Iterable[httpx2.URL], header_values: Iterable[str]) -> None:
         texts = [part for url in urls for part in _private_parts(url)]
         texts += [part for value in header_values for part in (value, *_basic_login_in(value))]
-        pieces = {piece for text in texts for piece in _pieces(text) if len(unquote(piece)) >= MIN_LENGTH}
-        forms = {form for piece in pieces for form in (piece, _unescaped(piece)) if form}
-        patterns = [_pattern(each) for each in sorted(forms, key=len, reverse=True)]
-        self._pattern = re.compile("|".join([re.escape(HIDDEN), *patterns]), re.IGNORECASE)
+        self._pattern = _pattern_of_all(texts)
         words = [word for text in texts for word in _WORD.findall(_unescaped(text))]
         self._token_slices = {each for word in words if _UNLIKE_A_NAME.search(word) for each in _slices(word)}
 
@@ -86,6 +83,14 @@ def _pieces(text: str) -> Iterator[str]:
         is_short_word = len(piece) < _TOKEN_LENGTH and piece.isalpha() and piece.islower()
         if not is_short_word:
             yield piece
+
+
+def _pattern_of_all(texts: Iterable[str]) -> re.Pattern[str]:
+    """Match any piece of these texts. The longest come first, so that no rest of a secret stays visible."""
+    pieces = {piece for text in texts for piece in _pieces(text) if len(unquote(piece)) >= MIN_LENGTH}
+    forms = {form for piece in pieces for form in (piece, _unescaped(piece)) if form}
+    patterns = [_pattern(each) for each in sorted(forms, key=len, reverse=True)]
+    return re.compile("|".join([re.escape(HIDDEN), *patterns]), re.IGNORECASE)
 
 
 def _pattern(secret: str) -> str:
