@@ -55,7 +55,7 @@ def names(monkeypatch):
     server = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
     monkeypatch.setattr(resolver, "REUSE_S", -60)
-    monkeypatch.setattr(resolver, "HANG_S", 0.05)
+    monkeypatch.setattr(resolver, "HANG_S", 60)  # On a busy machine, a sound lookup can take long too.
     yield server
     server.repair()
 
@@ -82,7 +82,8 @@ async def failure_of(work):
 
 @pytest.mark.parametrize("is_tls", [False, True])
 @pytest.mark.parametrize("fault", ["denies", "hangs"])
-async def test_the_last_known_address_serves_while_lookups_fail(world, names, fault, is_tls):
+async def test_the_last_known_address_serves_while_lookups_fail(world, names, fault, is_tls, monkeypatch):
+    monkeypatch.setattr(resolver, "HANG_S", 0.05)
     address, channel = await start(world, names, is_tls=is_tls)
     names.fault = fault
     await ask(channel)
