@@ -53,6 +53,7 @@ def test_a_lost_machine_comes_back_with_one_command_which_never_touches_a_cluste
     (tmp_path / "unmounted").replace(tmp_path / "bucket")
     preview = machines.bash("streamctl cluster restore production --dry-run 2>&1")
     assert " ago, " in preview and "no cluster" in machines.bash("! streamctl quorum status --timeout 1 2>&1")
+    assert "written after it is lost" in preview
     assert f"the newer backups {partial} are partial" in preview
     said = machines.bash("streamctl cluster restore production 2>&1")
     assert "apply-retention" in said and "Restart your clients" in said

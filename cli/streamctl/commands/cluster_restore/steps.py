@@ -54,6 +54,7 @@ def restore_cluster(
     preview, former_users = _choose(source, name or found.backup, plan)
     backup = preview.backup
     note(f"{'Continuing with' if found.backup else 'Taking'} {backup_text(backup)}.")
+    note("Whatever was written after it is lost, and groups and queues repeat their work from that moment.")
     if found.is_restored:
         # Restoring again would bring back the topics, ACLs and users that have been deleted since.
         report = RestoreReport(backup, unchanged_topics=backup.topics)
