@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 HERE = Path(__file__).parent
-WRITERS = ("write_names", "write_data", "write_state", "write_two_clusters", "write_tier")
+WRITERS = ("write_names", "write_data", "write_state", "write_two_clusters", "write_tier", "write_history")
 PROGRAMS = ("level-10/programs", "unreleased")
 
 

@@ -34,7 +34,7 @@ async def write_records(client):
 
 
 async def fill(client, bucket):
-    async with Admin(client) as admin, Producer(client) as producer:
+    async with Admin(client) as admin:
         await admin.enable_tier(bucket.as_uri(), delete_delay_ms=CENTURY_MS)
         settings = {"tier": "on", "retention_ms": -1, "local_retention_ms": 1}
         await admin.create_topic(TOPIC, partitions=1, settings=settings)
@@ -42,7 +42,6 @@ async def fill(client, bucket):
         await create_backup(client)
         [first_segment] = bucket.parent.glob(f"broker-1/{TOPIC}-0.*/{0:020}.log")
         await until(lambda: not first_segment.exists(), DEADLINE_S)  # It is deleted after a minute.
-        await producer.send_and_wait(TOPIC, *LATER)
 
 
 async def write(release, folder):
@@ -50,6 +49,10 @@ async def write(release, folder):
     flags = {"retention-check-ms": "100", "checkpoint-ms": "100", "journal-bytes": "1MiB"}
     async with Cluster(folder, broker_flags=flags) as cluster, Client(cluster.bootstrap) as client:
         await fill(client, bucket)
+    # No checkpoint may sync the last record before the broker is killed, or the journal would give it up.
+    flags["checkpoint-ms"] = "3600000"
+    async with Cluster(folder, broker_flags=flags) as cluster, Producer(cluster.bootstrap) as producer:
+        await producer.send_and_wait(TOPIC, *LATER)
     pack(folder, ["bucket", "coordinator-1", "broker-1"], release, "tier.tar.xz")
 
 
