@@ -79,7 +79,7 @@ docs: setup ## Regenerate the reference pages
 	$(BIN)/python scripts/connect_doc.py
 	$(BIN)/python scripts/tables_doc.py
 	$(BIN)/python scripts/kafka_doc.py
-	$(BIN)/python scripts/health_doc.py
+	$(BIN)/python scripts/findings_doc.py
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
 	$(BIN)/python scripts/helm_chart.py

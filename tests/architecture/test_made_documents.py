@@ -14,7 +14,7 @@ from tests.support.source import ROOT
     "script",
     [
         "connect_doc",
-        "health_doc",
+        "findings_doc",
         "helm_chart",
         "kafka_doc",
         "prometheus_rule",

@@ -19,30 +19,55 @@ SCHEMAS_APART: Final = Kind(
     "the registry's topic {topic} is left out: if the records have schema ids, another registry decodes them "
     "with the wrong schemas, or not at all",
 )
+"""The selection leaves out the registry's topic. In a switchover, this is a notice.
+
+Select [what belongs together](link-file.md#what-belongs-together).
+"""
+
 DEAD_LETTERS_APART: Final = Kind(
     "dead-letters-apart",
     Severity.WARNING,
     "the dead letters in {topics} do not move with their queues {groups}; if they are brought together "
     "later, handled letters may count as dead again, and a redrive repeats those jobs",
 )
+"""The selection has a queue without its dead letters, or the reverse.
+
+Select [what belongs together](link-file.md#what-belongs-together).
+"""
+
 SHARE_LETTERS_APART: Final = Kind(
     "share-dead-letters-apart",
     Severity.WARNING,
     "the share groups {groups} move without their dead-letter topics {topics}: those letters stay behind, "
     "and rejected records wait until such a topic can be written",
 )
+"""The selection has a share group without its dead-letter topic.
+
+Select [what belongs together](link-file.md#what-belongs-together).
+"""
+
 SCHEDULES_APART: Final = Kind(
     "schedules-apart",
     Severity.WARNING,
     "the schedules in {topics} do not move with their queues {groups}, so ticks of their periodic jobs may "
     "be skipped or enqueued again; select those topics together",
 )
+"""The selection has a queue without its schedules, or the reverse.
+
+Select [what belongs together](link-file.md#what-belongs-together).
+"""
+
 APPLICATION_DIVIDED: Final = Kind(
     "application-divided",
     Severity.WARNING,
     "only a part of the Streams application {group} is included, without {topics}: it may repeat or lack "
     "results, and if its offsets and its state no longer belong together, it stops and says how to go on",
 )
+"""The selection has only some of a Streams application's topics.
+
+Select [what belongs together](link-file.md#what-belongs-together).
+"""
+
 KINDS: Final = (SCHEMAS_APART, DEAD_LETTERS_APART, SHARE_LETTERS_APART, SCHEDULES_APART, APPLICATION_DIVIDED)
 
 

@@ -14,6 +14,11 @@ FEWER_REPLICAS: Final = Kind(
     "the copies of {topics} have fewer replicas than the originals: {ours} instead of {theirs}; unless that "
     "is intended, run `streamctl topic alter TOPIC --replication-factor {theirs}` in the destination",
 )
+"""A mirror has fewer replicas than its source.
+
+Unless that is intended, run the message's `topic alter` in the destination.
+"""
+
 FEWER_INSYNC_REPLICAS: Final = Kind(
     "fewer-insync-replicas",
     Severity.WARNING,
@@ -21,6 +26,11 @@ FEWER_INSYNC_REPLICAS: Final = Kind(
     "{theirs}; unless that is intended, run `streamctl topic alter TOPIC --set min_insync_replicas={theirs}` "
     "in the destination, with at least as many replicas",
 )
+"""A mirror has a lower `min_insync_replicas` than its source.
+
+Unless that is intended, run the message's `topic alter` in the destination.
+"""
+
 KINDS: Final = (FEWER_REPLICAS, FEWER_INSYNC_REPLICAS)
 
 

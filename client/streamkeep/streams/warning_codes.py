@@ -1,6 +1,7 @@
-"""The codes of Streams' warnings, which docs/reference/streams-warnings.md lists.
+"""The codes of Streams' warnings.
 
 A warning's words may change between releases, but its code does not, so filters and alerts can rely on it.
+`make docs` copies each docstring into docs/reference/streams-warnings.md, to which its links are relative.
 """
 
 from __future__ import annotations
@@ -10,53 +11,138 @@ from logging import Logger
 
 
 class WarningCode(StrEnum):
-    # Records
+    # --- Records ---
+
     RECORD_FAILED = "record-failed"
+    """A record was [skipped, or became a dead letter](streams-semantics.md#errors)."""
+
     LATE_RECORDS = "late-records"
+    """Records came [too late](streams-semantics.md#late-records) for a window or a join."""
+
     NEWER_ROW = "newer-row"
+    """A join with a table found only a row that is newer than the record."""
+
     TIME_IN_SECONDS = "time-in-seconds"
+    """`time=` seems to return seconds instead of milliseconds."""
+
     TIME_HELD_BACK = "time-held-back"
+    """A step waits for a partition that gets no records."""
+
     SPLIT_KEYS = "split-keys"
+    """Equal keys are serialized differently, and so have separate results."""
+
     MISPLACED_KEYS = "misplaced-keys"
+    """A producer uses another partitioner."""
 
-    # Aggregates
+    # --- Aggregates ---
+
     DISTINCT_LIMIT = "distinct-limit"
+    """A key has more distinct values than its aggregate's limit."""
+
     WINDOW_RECOUNTED = "window-recounted"
+    """A step may count a window's result more than once."""
+
     NUMBERS_AS_TEXT = "numbers-as-text"
+    """`least`, `most` or `top` compares numbers as text. Convert them to `Decimal`."""
+
     NO_GROUP = "no-group"
+    """`group_by` has left out rows whose group is None. Pass
+    [`nulls=`](streams-semantics.md#aggregates-of-tables).
+    """
 
-    # Inputs
+    # --- Inputs ---
+
     INPUT_DELETED = "input-deleted"
+    """Retention or `delete_records` has removed records that a reset, a new table or a new `fold` needs. Keep
+    a topic of events with `retention_ms=-1`.
+    """
+
     INPUT_COMPACTED = "input-compacted"
+    """Compaction has removed records of a topic that is read as a stream."""
+
     INPUT_RECREATED = "input-recreated"
+    """A topic was deleted and created again."""
+
     INPUT_UNCHECKED = "input-unchecked"
+    """The cluster did not say whether a topic still has its records."""
+
     MISSED_DELETIONS = "missed-deletions"
+    """A table may keep deleted rows, because the application was behind for longer than
+    `delete_retention_ms`. [As for a sink](connect-semantics.md#missed-deletions), this is a suspicion. Reset
+    the application, and name it in the topic's [`retain_for`](retention.md).
+    """
+
     SECOND_COPY = "second-copy"
+    """Records with the header `op=r` follow earlier ones, as after `connect recopy`, and feed an aggregate,
+    window or process. Aggregate a table with `group_by`.
+    """
+
     ENDLESS_RETENTION = "endless-retention"
+    """A topic's `retain_for` names an application that commits no offsets for it."""
 
-    # Outputs
+    # --- Outputs ---
+
     OUTPUT_NOT_COMPACTED = "output-not-compacted"
+    """A topic keeps the earlier versions of its rows, or deletes a table's unchanged rows by age or size."""
+
     WINDOWS_ERASED = "windows-erased"
+    """`to` writes windows to a compacted topic, which keeps only the latest window of each key."""
+
     OUTPUT_FORM_CHANGED = "output-form-changed"
+    """A topic has results from both `to` and [`to_rows`](streams-semantics.md#results-as-rows), or with other
+    key columns.
+    """
+
     RESULTS_TOO_OLD = "results-too-old"
+    """Results are already older than their topic's retention."""
+
     STALE_RESULTS_KEPT = "stale-results-kept"
+    """A table's topic may keep rows that the application no longer produces."""
+
     STALE_RESULTS_DELETED = "stale-results-deleted"
+    """Such rows were [deleted after a reset](streams-semantics.md#what-a-reset-loses-and-deletes)."""
 
-    # Changes of the program, and resets
+    # --- Changes of the program, and resets ---
+
     STARTS_EMPTY = "starts-empty"
-    NOT_RECOMPUTED = "not-recomputed"
-    RECOMPUTATION_FAILED = "recomputation-failed"
-    ROWS_SKIPPED = "rows-skipped"
-    ROWS_RECOUNTED = "rows-recounted"
-    PRESENT_ROWS_JOINED = "present-rows-joined"
-    EARLIER_RELEASE = "earlier-release"
-    WINDOWS_OMITTED = "windows-omitted"
+    """A step, an aggregate, a field or an output lacks the earlier records."""
 
-    # Processes
+    NOT_RECOMPUTED = "not-recomputed"
+    """Earlier results stay as [an earlier program](streams-semantics.md#changed-functions) computed them."""
+
+    RECOMPUTATION_FAILED = "recomputation-failed"
+    """A stored row fails in the changed program, and keeps its earlier result."""
+
+    ROWS_SKIPPED = "rows-skipped"
+    """A change depends on a table that has [skipped updates](streams-semantics.md#errors)."""
+
+    ROWS_RECOUNTED = "rows-recounted"
+    """A step takes recomputed rows for new events."""
+
+    PRESENT_ROWS_JOINED = "present-rows-joined"
+    """A new join gives older records the present values of its table."""
+
+    EARLIER_RELEASE = "earlier-release"
+    """Processes of an earlier release must stop first."""
+
+    WINDOWS_OMITTED = "windows-omitted"
+    """Some windows are not emitted or corrected after a [reset to a
+    time](streams-semantics.md#reprocessing-from-a-time).
+    """
+
+    # --- Processes ---
+
     SLOW_CALL = "slow-call"
+    """A call of `map_async` has not returned for a long time."""
+
     KEY_ELSEWHERE = "key-elsewhere"
+    """A query asked for a key whose task runs in another process."""
+
     RESUMING = "resuming"
+    """A process has lost its tasks or its transaction, and resumes from its last commit."""
+
     UNCOMMITTED_WORK = "uncommitted-work"
+    """A process has stopped before its last commit. The next run repeats that work."""
 
 
 def warn(logger: Logger, code: WarningCode, message: str, *args: object) -> None:
