@@ -32,7 +32,7 @@ _ADVICE = {
 It replaces the SDK's own advice, which names Python arguments.
 """
 
-TOPIC_LIST_HINT = "; `streamctl topic list` shows those that you may see"
+TOPIC_LIST_HINT = "; `streamctl topic list` shows those that exist"
 
 
 class ExitCode(IntEnum):
