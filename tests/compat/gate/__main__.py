@@ -63,6 +63,13 @@ def lay_out(folder, checkout):
             (folder / name).symlink_to(ROOT / name)
 
 
+def install_servers(folder, selection):
+    script = folder / "tests/connectors/servers.sh"
+    if any(is_within(each, ["tests/connectors"]) for each in selection):
+        subprocess.run([script], check=True)
+        subprocess.run([script, "mysql"], check=True)
+
+
 def run_tests(python, folder, selection, workers):
     command = [python, "-m", "pytest", "-q", "--continue-on-collection-errors"]
     for plugin in PLUGINS:
@@ -95,8 +102,7 @@ def main():
         lay_out(folder, checkout)
         if selection == ["quick"]:
             selection = differing_files(QUICK, folder, checkout)
-        if any(is_within(each, ["tests/connectors"]) for each in selection):
-            subprocess.run([folder / "tests/connectors/servers.sh"], check=True)
+        install_servers(folder, selection)
         outcomes = run_tests(checkout / ".venv/bin/python", folder, selection, options.workers)
     found = problems(outcomes, waivers, selection)
     counts = Counter(
