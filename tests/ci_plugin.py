@@ -7,7 +7,6 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-import psutil
 import pytest
 
 FOLDER_VARIABLE = "CI_STEP_FOLDER"
@@ -22,6 +21,9 @@ def register_recorder(config):
 
 def cpu_time_s():
     """Return the CPU time of this process and its descendants, whether they are running or have ended."""
+    # Its build for Linux cannot be imported in a run that imitates Windows, which is never recorded.
+    import psutil
+
     times = os.times()
     total_s = time.process_time() + times.children_user + times.children_system
     for child in psutil.Process().children(recursive=True):
