@@ -40,7 +40,8 @@ class Answer:
         """Each message, warning and problem, with its subject. A notice excuses nothing."""
         found = [each for each in self.err.splitlines() if not each.startswith("notice:")]
         if isinstance(self.json, dict):
-            found += [each for field in ("warnings", "errors") for each in self.json.get(field, ())]
+            messages = [each for field in ("warnings", "errors") for each in self.json.get(field, ())]
+            found += [each for each in messages if isinstance(each, str)]  # Health's warnings are notices.
             problems = self.json.get("problems", [])
             for each in problems + [each for each in self.details if each["severity"] != "notice"]:
                 found.append(each if isinstance(each, str) else " ".join(str(v) for v in each.values() if v))
