@@ -59,6 +59,12 @@ MIRROR_UNSEEN = replace(
     TOPIC_NOT_COPIED, template="the mirrors of {topics} were deleted, or ACLs hide them from you"
 )
 
+MIRROR_TOO_NEW = replace(
+    TOPIC_NOT_COPIED,
+    template="the link began to copy {topics} only after this command had started",
+    advice="Run the command again, so that it includes them.",
+)
+
 TOPIC_STOPPED = _error("topic-stopped", "the link had stopped copying {topics} ({why})", _LEAVE_OUT)
 """A mirror is no longer updated, or holds a topic that the source has deleted.
 

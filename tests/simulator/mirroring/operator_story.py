@@ -10,12 +10,14 @@ from functools import partial
 from unittest.mock import patch
 
 from streamkeep import Acl, Consumer, Producer, QueueConsumer
+from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import with_retries
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.plans import MirrorOperationError
-from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
+from streamkeep.mirror.operations.switchover import cancel_switchover
+from streamkeep.mirror.operations.switchover import switchover as switchover_once
 from streamkeep.mirror.operations.truncation import plan_demotion
 from tests.simulator.mirroring import oracle
 from tests.simulator.mirroring.oracle import EVENTS, GROUP, JOBS, ORDERS, QUEUE, TABLE, Write, look, warns
@@ -119,6 +121,16 @@ class Clients:
         admin, rule, acls = self._operator.live.admin, self._rng.choice(RULES), self._oracle.truth.acls
         await (admin.remove_acls if rule in acls else admin.add_acls)([rule])
         self._oracle.acknowledge(acls=acls ^ {rule})
+
+
+async def switchover(*arguments, **options):
+    """The first dead letter creates a topic. A switchover that begins just then asks to be run again."""
+    try:
+        return await switchover_once(*arguments, **options)
+    except MirrorOperationError as error:
+        if {each.kind for each in error.details} != {codes.MIRROR_TOO_NEW}:
+            raise
+    return await switchover_once(*arguments, **options)
 
 
 class Operator:

@@ -355,7 +355,7 @@ def judge_switchover(
     # Excluding the registry is how an operator answers the refusal `schemas-not-copied`.
     findings = codes.rated(findings, Severity.NOTICE, {companions.SCHEMAS_APART})
     new = sorted(set(compared).difference(moving))
-    findings += (codes.TOPIC_NOT_COPIED(topic=each, why="it is newer than this command") for each in new)
+    findings += (codes.MIRROR_TOO_NEW(topic=each) for each in new)
     # A switchover reads the groups from the source itself, so it does not matter what the link has of them.
     findings = [each for each in findings if (each.kind, each.item) != (codes.GROUPS_HIDDEN, codes.LINK_USER)]
     findings = [each for each in findings if each.kind is not codes.QUEUE_PARTIAL]

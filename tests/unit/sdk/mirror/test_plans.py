@@ -162,3 +162,9 @@ def test_stored_findings_come_back_unless_their_topic_is_no_mirror_and_admit_omi
 def test_a_stored_finding_that_this_release_cannot_word_keeps_its_code_and_severity(code):
     (found,) = recalled([StoredFinding(code=code, severity="error", topic="t")])
     assert (found.code, found.severity, "its own release" in found.text) == (code, "error", True)
+
+
+def test_a_switchover_that_meets_a_new_mirror_asks_to_be_run_again():
+    with pytest.raises(MirrorOperationError, match="Run the command again") as refusal:
+        judge_switchover([], ["t", "new"], ["t"])
+    assert [(each.code, each.topic) for each in refusal.value.details] == [("topic-not-copied", "new")]
