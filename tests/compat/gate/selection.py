@@ -3,8 +3,8 @@
 import re
 
 SUITES = ("tests/unit/streams", "tests/unit/testing_kit", "tests/connectors", "tests/integration")
-"""Without Django 6, a test of connectors imports one of integration that skips itself. If pytest had collected
-that one first, it would stay half imported, and the other would fail instead of being skipped.
+"""Without Django 6, a test of connectors imports one of integration that skips itself. If pytest had
+collected that one first, it would stay half imported, and the other would fail instead of being skipped.
 """
 QUICK = (
     "tests/unit/streams",
