@@ -16,6 +16,15 @@ MEDIA = Exchange("media", "topic")
 ODD_NAME = "zoë's queue/№1"
 
 
+def retry_marker(task, number):
+    return Path(f"{task.request.id}.retry-{number}")
+
+
+def record_retry(task, *_):
+    """Celery calls this once it has stored the state RETRY."""
+    retry_marker(task, task.request.retries + 1).touch()
+
+
 def new_app(settings):
     app = Celery("shop", set_as_current=False)
     app.conf.update(settings)
@@ -43,8 +52,11 @@ def add_tasks(app, ledger_path):
     def total(numbers):
         return sum(numbers)
 
-    @app.task(shared=False, name="flaky", bind=True)
+    @app.task(shared=False, name="flaky", bind=True, on_retry=record_retry)
     def flaky(task):
+        # Celery sends a retry before it stores the state RETRY, which could then overwrite the result.
+        while task.request.retries and not retry_marker(task, task.request.retries).exists():
+            time.sleep(0.02)
         if task.request.retries < 2:
             raise task.retry(countdown=0.1)
         return task.request.retries
