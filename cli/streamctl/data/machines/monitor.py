@@ -62,6 +62,7 @@ def post(url: str, body: bytes) -> str:
         with urlopen(url, body, timeout=REQUEST_TIMEOUT_S) as response:  # noqa: S310 - main checks the scheme
             answer = response.read(100).strip()
     except HTTPError as error:
+        error.close()  # It holds the response.
         return f"the server answered with status {error.code}"
     except (OSError, HTTPException, ValueError) as error:
         # Only the system's own words are safe to show: other messages can quote the URL.
