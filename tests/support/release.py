@@ -5,9 +5,11 @@ import subprocess
 
 from tests.support.source import ROOT
 
-LAST_RELEASE, LAST_VERSION = "ee14cf2c", "0.7.0"
-LAST_FEATURE_LEVEL = 26
+LAST_RELEASE, LAST_VERSION = "917166e1", "0.8.0"
+LAST_FEATURE_LEVEL = 29
 RELEASE = os.environ.get("RELEASE") or LAST_RELEASE
+RECORDED = ROOT / "tests/compat" / LAST_VERSION
+"""Its names and programs. A deliberate break changes them in the commit that adds its upgrade step."""
 PACKAGES = ("protos", "common", "client", "services", "coordinator", "broker", "cli")
 
 

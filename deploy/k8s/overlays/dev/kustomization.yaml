@@ -6,4 +6,4 @@ resources: [../../base]
 images:
 - name: streamkeep
   newName: streamkeep
-  newTag: 0.8.0
+  newTag: 0.9.0.dev0
