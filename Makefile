@@ -14,7 +14,7 @@ list    = awk -F':.*\#\# ' '/^$(2)[a-z-]+:.*\#\# / { sub(/^$(2)/, "", $$1); prin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup help demo console test test-all check fmt docs protos picture bench trial sim connectors kafka-tools kubernetes \
-	test-nightly test-sdk test-postgres test-django test-bucket released-tests clean
+	test-nightly test-sdk test-postgres test-django test-bucket clean
 
 setup: $(STAMP) ## Create .venv/ with all dependencies
 
@@ -54,10 +54,6 @@ test-nightly: setup ## Run only the slowest tests of those suites, which CI's pl
 
 test-sdk: setup ## Run the SDK's tests that need no server, as on macOS and Windows
 	$(PYTEST) -m 'not process' $(addprefix tests/unit/sdk/,admin blocking client consumer producer records)
-
-# ONLY is `quick`, which CI runs, or paths. RELEASE is another commit for the tests, CHECKOUT another folder for the code.
-released-tests: setup ## Run the last release's tests, unchanged, on today's code; needs micromamba (ONLY, RELEASE, CHECKOUT)
-	@$(BIN)/python -m tests.compat.gate $(ONLY) $(if $(CHECKOUT),--checkout "$(CHECKOUT)")
 
 check: setup ## Check formatting, lint, types, import rules and generated stubs
 	$(BIN)/ruff format --check $(CODE)

@@ -17,8 +17,6 @@ jobs:
   tests:
     needs: version
     uses: ./.github/workflows/tests.yml
-    with:
-      is_release: true
 
   wheels:
     needs: tests

@@ -5,9 +5,6 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
-    inputs:
-      is_release:
-        type: boolean
 
 permissions:
   contents: read
@@ -32,11 +29,7 @@ jobs:
           fetch-depth: 0 # Some tests run the previous release, which they take from the history.
       - run: git config --system safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run check static quick slow simulations nightly released instructions publishing
-      - if: inputs.is_release
-        run: make released-tests
-        env:
-          REQUIRE_PROGRAMS: "" # The gate decides which of the release's tests still apply.
+      - run: .ci/run check static quick slow simulations nightly upgrade instructions publishing
 
   newer-python:
     runs-on: ubuntu-latest
@@ -50,7 +43,6 @@ jobs:
           python-version: "3.13"
       - run: make check
       - run: make test-all
-      - run: make released-tests ONLY=quick
 
   servers:
     name: make ${{ matrix.goal }}

@@ -1,4 +1,4 @@
-"""What programs, scripts and files name of an earlier release is there, and is called as it was."""
+"""What programs, scripts and files name of the last release is there, and all protos keep their meaning."""
 
 from __future__ import annotations
 
@@ -16,14 +16,13 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 from tests.compat.write_names import all_names, protos
+from tests.support.release import RECORDED
 
-RELEASES = [folder.parent for folder in Path(__file__).parent.glob("*/names.json")]
-releases = pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
+RELEASES = sorted(file.parent for file in Path(__file__).parent.glob("*/protos.binpb"))
 
 
-@releases
-def test_no_name_is_lost_and_no_call_breaks(release: Path) -> None:
-    before, now = json.loads((release / "names.json").read_text()), all_names()
+def test_no_name_is_lost_and_no_call_breaks() -> None:
+    before, now = json.loads((RECORDED / "names.json").read_text()), all_names()
     assert sorted(before.keys() - now.keys()) == []
     broken = {name: (then, now[name]) for name, then in before.items() if not still_fits(then, now[name])}
     assert broken == {}
@@ -79,8 +78,9 @@ def test_a_call_that_would_break_is_noticed(now: list[str], fits: bool) -> None:
 # --- the protos ---
 
 
-@releases
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
 def test_the_protos_mean_what_they_meant(release: Path) -> None:
+    """Those of every release count, because they also define what it stored."""
     before = FileDescriptorSet.FromString((release / "protos.binpb").read_bytes())
     assert sorted(set(facts(before)) - set(facts(protos()))) == []
 

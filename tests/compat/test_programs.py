@@ -1,9 +1,4 @@
-"""Programs, scripts and settings files written for an earlier release run unchanged.
-
-With RELEASE=COMMIT they run on that commit's code, which checks a new program against its own release.
-"""
-
-from __future__ import annotations
+"""Programs and scripts that follow the last release's manual run unchanged."""
 
 import os
 import subprocess
@@ -12,23 +7,26 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.release import PACKAGES, unpack_packages
+from tests.compat.write_guides import todays_examples
+from tests.support.documents import blocks_in
+from tests.support.newcomer import STOP, Newcomer
+from tests.support.release import RECORDED
 
 pytestmark = pytest.mark.process
 
-RELEASES = sorted(script.parents[1] for script in Path(__file__).parent.glob("*/programs/run.sh"))
+PROGRAMS = RECORDED / "programs"
+TODAY = todays_examples()
+CHANGED_GUIDES = [
+    each for each in sorted(PROGRAMS.glob("guides/*.md")) if each.read_text() != TODAY.get(each.name)
+]
+"""The tests of today's manual run the examples that have not changed."""
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
-def test_what_ran_with_an_earlier_release_runs(release: Path, tmp_path: Path) -> None:
-    programs = release / "programs"
+def test_the_released_commands_print_what_they_printed(tmp_path):
     own = {name: value for name, value in os.environ.items() if not name.startswith("STREAM")}
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    if commit := os.environ.get("RELEASE"):
-        source = unpack_packages(commit, tmp_path / "source")
-        own["PYTHONPATH"] = os.pathsep.join(str(source / each) for each in PACKAGES)
     done = subprocess.run(
-        ["bash", programs / "run.sh", programs, tmp_path],
+        ["bash", PROGRAMS / "run.sh", PROGRAMS, tmp_path],
         env={**own, "PATH": path},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -36,3 +34,13 @@ def test_what_ran_with_an_earlier_release_runs(release: Path, tmp_path: Path) ->
         check=False,
     )
     assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.parametrize("guide", CHANGED_GUIDES, ids=lambda guide: guide.stem)
+def test_the_examples_of_a_released_guide_do_what_it_said(guide, tmp_path):
+    newcomer = Newcomer(tmp_path)
+    try:
+        with newcomer.terminals:
+            newcomer.follow_blocks(blocks_in(guide.read_text()), guide.name)
+    finally:
+        newcomer.shell(STOP)

@@ -9,6 +9,7 @@ from streamkeep import Admin, Consumer, Producer
 from tests.compat.write_data import unpack
 from tests.compat.write_state import ACL, QUOTA, run_pipeline
 from tests.support.processes.cluster import Cluster
+from tests.support.release import RECORDED
 
 pytestmark = pytest.mark.process
 
@@ -22,7 +23,7 @@ async def test_everything_goes_on_where_it_stopped(release, tmp_path):
         assert await admin.list_users() == ["shop"]
         assert (await admin.list_acls(), await admin.list_quotas()) == ([ACL], [QUOTA])
         await check_transactions(cluster.bootstrap, admin)
-        await check_pipeline(release, tmp_path, cluster.bootstrap)
+        await check_pipeline(tmp_path, cluster.bootstrap)
 
 
 async def check_transactions(bootstrap, admin):
@@ -33,9 +34,9 @@ async def check_transactions(bootstrap, admin):
     assert (place.offset, place.metadata) == (1, "committed")
 
 
-async def check_pipeline(release, folder, bootstrap):
+async def check_pipeline(folder, bootstrap):
     (folder / "in" / "tuesday.csv").write_text("id,item\n4,tea\n")
-    await run_pipeline(release, folder, bootstrap)
+    await run_pipeline(RECORDED, folder, bootstrap)
     assert {each.key: each.value for each in await read(bootstrap, "sold")} == {b"tea": b"3", b"jam": b"1"}
     lines = [line for file in folder.glob("out/orders/*.jsonl") for line in file.read_text().splitlines()]
     assert sorted(json.loads(line)["id"] for line in lines) == [1, 2, 3, 4]

@@ -6,6 +6,7 @@ import pytest
 
 from tests.compat.write_data import unpack
 from tests.compat.write_two_clusters import run_day
+from tests.support.release import RECORDED
 
 pytestmark = pytest.mark.process
 
@@ -16,4 +17,5 @@ RELEASES = [archive.parent for archive in Path(__file__).parent.glob("*/two-clus
 @pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
 async def test_a_released_program_continues_where_it_stopped(release, upgrade, tmp_path):
     unpack(release / "two-clusters.tar.xz", tmp_path)
-    await run_day(release, tmp_path, "tuesday", upgrade=upgrade)
+    programs = [RECORDED / "programs" / name for name in (release / "two-clusters.txt").read_text().split()]
+    await run_day(programs, tmp_path, "tuesday", upgrade=upgrade)

@@ -1,7 +1,7 @@
-"""Records this build for the tests in this folder: `python -m tests.compat.write_release 0.2.0`.
+"""Records this build for the tests in this folder: `python -m tests.compat.write_release 0.9.0`.
 
-It writes the names, the protos and the data of several clusters, and keeps the programs that use them: those
-of earlier releases and those in `unreleased/`. Servers are killed, so the data is what a crash leaves.
+It writes the names, the protos, the guides' examples and the data of several clusters, and takes over the
+programs of the last release. Servers are killed, so the data is what a crash leaves.
 """
 
 import argparse
@@ -11,18 +11,26 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.support.release import RECORDED
+
 HERE = Path(__file__).parent
-WRITERS = ("write_names", "write_data", "write_state", "write_two_clusters", "write_tier", "write_history")
-PROGRAMS = ("level-10/programs", "unreleased")
+WRITERS = (
+    "write_names",
+    "write_guides",
+    "write_data",
+    "write_state",
+    "write_two_clusters",
+    "write_tier",
+    "write_history",
+)
 
 
 def record(release):
     """The folder appears only if every writer succeeds."""
     with tempfile.TemporaryDirectory() as name:
         draft = Path(name) / release.name
-        for programs in PROGRAMS:
-            ignore = shutil.ignore_patterns("__pycache__")
-            shutil.copytree(HERE / programs, draft / "programs", ignore=ignore, dirs_exist_ok=True)
+        ignore = shutil.ignore_patterns("__pycache__", "guides")
+        shutil.copytree(RECORDED / "programs", draft / "programs", ignore=ignore)
         for writer in WRITERS:
             subprocess.run(
                 [sys.executable, "-m", f"tests.compat.{writer}", draft], cwd=HERE.parents[1], check=True
@@ -35,7 +43,7 @@ def main():
     parser.add_argument("version", help="the name of the new folder in tests/compat")
     release = HERE / parser.parse_args().version
     if release.exists():
-        parser.error(f"{release} exists, and a recorded release never changes")
+        parser.error(f"{release} exists, and a release's data never changes")
     record(release)
     print(f"recorded {release}")
 

@@ -1,7 +1,6 @@
 """Writes two clusters with queues, a mirror, a table, Streams state and Kafka's groups, by running the first
-day of each `programs/*_days.py`. Run it with the build that defines the format:
-
-    PYTHONPATH=. .venv/bin/python tests/compat/write_two_clusters.py tests/compat/level-10
+day of each `programs/*_days.py`. `two-clusters.txt` lists those programs, so that the tests run the second
+day of only these. `write_release.py` runs it with the build that defines the format.
 """
 
 import asyncio
@@ -18,14 +17,14 @@ from tests.support.waiting import DEADLINE_S
 SIDES = ("east", "west")
 
 
-async def run_day(release, folder, day, *, upgrade=False):
+async def run_day(programs, folder, day, *, upgrade=False):
     """The servers are killed at the end."""
     async with KafkaCluster(folder / "east") as east, Cluster(folder / "west") as west:
         for cluster in (east, west) if upgrade else ():
             async with Admin(cluster.bootstrap) as admin:
                 await admin.upgrade_features()
         addresses = (east.bootstrap, west.bootstrap, east.kafka_bootstrap)
-        for program in sorted(release.glob("programs/*_days.py")):
+        for program in programs:
             await run_program(program, day, *addresses)
 
 
@@ -46,7 +45,9 @@ async def run_program(program, *arguments):
 async def write(release, folder):
     for side in SIDES:
         (folder / side).mkdir()
-    await run_day(release, folder, "monday")
+    programs = sorted(release.glob("programs/*_days.py"))
+    await run_day(programs, folder, "monday")
+    (release / "two-clusters.txt").write_text("".join(f"{each.name}\n" for each in programs))
     servers = [f"{side}/{server}" for side in SIDES for server in ("coordinator-1", "broker-1")]
     pack(folder, servers, release, "two-clusters.tar.xz")
 

@@ -63,7 +63,8 @@ def tuesday(admin, kafka):
     with blocking.Consumer(EAST) as consumer:
         consumer.assign([("parcels", 0)], start="earliest")
         records = consumer.records(until=consumer.end_offsets([("parcels", 0)]))
-        (deliveries,) = (int(record.key) for record in records if record.value == b"waiting")
+        # The data of 0.4.0 and 0.5.0 has no key, and had one delivery.
+        (deliveries,) = (int(record.key or 1) for record in records if record.value == b"waiting")
     assert counts == {b"released": deliveries + 1, b"waiting": 1, b"new": 1}, counts
 
 
