@@ -54,8 +54,7 @@ class Options:
     credentials: Credentials | None = None
     producer: Mapping[str, Any] = field(default_factory=dict)
     worker: Mapping[str, Any] = field(default_factory=dict)
-    schedules: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    schedules_complete: bool = False
+    schedules: Mapping[str, Mapping[str, Any]] | None = None
     outbox: bool = False
 
 
@@ -66,9 +65,8 @@ def _options_of(alias: str, given: Mapping[str, Any]) -> Options:
         options = Options(**given)
     except TypeError as error:
         raise ImproperlyConfigured(f"{invalid}: {error}") from None
-    for name in ("schedules_complete", "outbox"):
-        if not isinstance(value := getattr(options, name), bool):
-            raise ImproperlyConfigured(f"{invalid}: {name} must be True or False, not {value!r}")
+    if not isinstance(options.outbox, bool):
+        raise ImproperlyConfigured(f"{invalid}: outbox must be True or False, not {options.outbox!r}")
     if options.outbox and apps.apps_ready and not stores_results():
         raise ImproperlyConfigured(f"{invalid}: the outbox needs {RESULTS_APP!r} in INSTALLED_APPS")
     return options
@@ -191,8 +189,7 @@ class TaskBackend(BaseTaskBackend):
             options.bootstrap,
             name,
             queue=name,
-            schedules=list(self.schedules(queue_name).values()),
-            schedules_complete=options.schedules_complete,
+            schedules=None if options.schedules is None else list(self.schedules(queue_name).values()),
             **arguments,
         )
 

@@ -34,9 +34,7 @@ def check_options(alias: str, schedules: object, worker: Mapping[str, Any]) -> I
 def _check_worker(alias: str, worker: Mapping[str, Any]) -> None:
     """A consumer checks its arguments when it is created, and holds nothing until it is started."""
     try:
-        QueueConsumer(
-            "localhost:7101", "tasks", queue="tasks", schedules=(), schedules_complete=False, **worker
-        )
+        QueueConsumer("localhost:7101", "tasks", queue="tasks", schedules=None, **worker)
     except (TypeError, ValueError) as error:
         raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']['worker'] is invalid: {error}") from error
 

@@ -16,7 +16,7 @@ from django.utils.module_loading import import_string
 from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Job, Schedule, Tick
 
-_KEYS = ("task", "args", "kwargs", "cron", "time_zone", "every", "missed", "overlap")
+_KEYS = ("task", "args", "kwargs", "cron", "time_zone", "every", "missed")
 
 _job: ContextVar[Job | None] = ContextVar("streamkeep_job", default=None)
 
@@ -43,6 +43,8 @@ def declared_schedules(alias: str, entries: object, queue_name: str) -> dict[str
 
 
 def entries_of(alias: str, entries: object) -> Mapping[str, Any]:
+    if entries is None:
+        return {}
     if not isinstance(entries, Mapping):
         raise ImproperlyConfigured(f"{setting_name(alias)} must be a dictionary of schedules by name")
     return entries

@@ -509,9 +509,9 @@ TICK_MISSED = _warning(
 SCHEDULE_UNDECLARED = _notice(
     "schedule-undeclared",
     category="queue",
-    template="no running worker declares its schedule {schedule}, which ticks as long as any worker declares "
-    "another; if it was removed or renamed, run `streamctl schedule delete`, or give the workers "
-    "`schedules_complete`",
+    template="no running worker declares its schedule {schedule}, and none passes `schedules` to end it; "
+    "if it was removed or renamed, give the workers a list, even an empty one, or run "
+    "`streamctl schedule delete`",
 )
 """A queue has workers, but none declares one of its
 [schedules](../guides/periodic-jobs.md#changing-a-schedule).

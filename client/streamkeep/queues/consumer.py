@@ -75,11 +75,9 @@ class QueueConsumer(Generic[K, V]):
     tracebacks      whether a dead letter has its exception's traceback (default True).
     client_id       the name that operators see (default: the name of the program).
     interceptors    `JobInterceptor`s around each call of `run`'s handler, such as `otel.TracingWorker`.
-    schedules       the queue's periodic jobs; see `Schedule`. The worker stores them at its start, and
-                    takes part in enqueueing their ticks until it stops.
-    schedules_complete
-                    whether `schedules`, even if empty, has all that the queue should keep. The worker then
-                    removes any other schedule once no running worker declares it (default False).
+    schedules       all of the queue's periodic jobs; see `Schedule`. The worker stores them at its start,
+                    and takes part in enqueueing their ticks. With any list, even an empty one, it ends the
+                    other schedules once no running worker declares them. By default it touches none.
 
     The other arguments are those of `Consumer`. A job that the serializers cannot decode goes to the
     dead-letter topic.
@@ -106,8 +104,7 @@ class QueueConsumer(Generic[K, V]):
         tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
-        schedules: Sequence[Schedule] = (),
-        schedules_complete: bool = False,
+        schedules: Sequence[Schedule] | None = None,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,
@@ -116,8 +113,6 @@ class QueueConsumer(Generic[K, V]):
     ) -> None:
         given = locals()
         options = QueueOptions(**{each.name: given[each.name] for each in fields(QueueOptions)})
-        if not isinstance(schedules_complete, bool):
-            raise TypeError(f"schedules_complete must be True or False, not {schedules_complete!r}")
         definition = queue_definition(queue, topic, order=order, delay_ms=delay_ms, dead_letters=dead_letters)
         self._interceptors, self._owns_client = _checked(interceptors), not isinstance(bootstrap, Client)
         seams = {"network": network, "clock": clock, "rng": rng}
@@ -131,17 +126,9 @@ class QueueConsumer(Generic[K, V]):
             BatchDecoder(*self._serializers),
             interceptors=self._interceptors,
         )
-        self._scheduler = (
-            Scheduler(
-                self._member,
-                topic,
-                schedules,
-                RecordEncoder(*self._serializers),
-                is_complete=schedules_complete,
-            )
-            if schedules or schedules_complete
-            else None
-        )
+        self._scheduler: Scheduler | None = None
+        if schedules is not None:
+            self._scheduler = Scheduler(self._member, topic, schedules, RecordEncoder(*self._serializers))
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
         self._has_run, self._stop_cause, self._idleness = False, StopCause(), Idleness()

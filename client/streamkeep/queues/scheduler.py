@@ -19,7 +19,7 @@ from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.queues.jobs import AnyJob
 from streamkeep.queues.member import QueueMember
-from streamkeep.schedules.last_job import is_unfinished
+from streamkeep.schedules.last_job import UndecidedError, is_unfinished
 from streamkeep.schedules.schedule import Declarations, Schedule, checked_schedules
 from streamkeep.schedules.store import CONFLICTS, Stored, TimetableStore
 from streamkeep.schedules.timetable import (
@@ -56,8 +56,10 @@ WARNING_INTERVAL_S = 60.0
 CLOSE_S = 2.0
 MAX_TIMERS = 1_000
 _MISCONFIGURATIONS = (AuthorizationFailedError, InconsistentGroupProtocolError, InvalidRequestError)
-_SCHEDULE_ERRORS = (BatchTooLargeError, MissingKeyError, ImportError, ValueError)
-"""The topic refuses one schedule's job, or this worker lacks the cron library or the time zone for it."""
+_SCHEDULE_ERRORS = (BatchTooLargeError, MissingKeyError, ImportError, ValueError, UndecidedError)
+"""The topic refuses one schedule's job, this worker lacks the cron library or the time zone for it, or the
+state of its last job is unknown. Its tick then stays due, and the other schedules go on.
+"""
 
 _logger = get_logger(__name__)
 
@@ -78,19 +80,12 @@ class _Changes(NamedTuple):
 class Scheduler:
     """Carries the schedules of `worker`'s queue, together with all other workers that declare any.
 
-    With `is_complete`, it also removes those that no running worker declares.
+    It also removes those that no running worker declares.
     """
 
     def __init__(
-        self,
-        worker: QueueMember,
-        topic: str,
-        schedules: Sequence[Schedule],
-        encoder: RecordEncoder,
-        *,
-        is_complete: bool = False,
+        self, worker: QueueMember, topic: str, schedules: Sequence[Schedule], encoder: RecordEncoder
     ) -> None:
-        self._is_complete = is_complete
         self._worker, self._client, self._topic = worker, worker.client, topic
         self._schedules, self._encoder = checked_schedules(schedules), encoder
         self._store = TimetableStore(worker.client, worker.queue)
@@ -185,7 +180,7 @@ class Scheduler:
                 member.release(each)
 
     async def _has_no_part(self) -> bool:
-        """A worker whose complete list is empty creates no topic, and joins only to clear an existing one."""
+        """A worker whose list is empty creates no topic, and joins only to clear an existing one."""
         if self._schedules or (self._timers is not None and self._timers.failure is None):
             return False
         await self._leave()
@@ -259,7 +254,7 @@ class Scheduler:
             if has_changed or (table.schedules and any(each.offset == offset for each in timers)):
                 marks = change_headers(Timetable.FromString(before), table)
                 await self._store.write(writer, table, now_ms, jobs, skipped, marks=marks)
-        self._report(table, sorted(declared), changes.removed)
+        self._report(sorted(declared), changes.removed)
         self._has_declared = True
 
     def _register(self, table: Timetable, running: Collection[str]) -> None:
@@ -286,20 +281,12 @@ class Scheduler:
             return False
         return await is_unfinished(self._client, self._worker.queue, self._topic, stored.last_job)
 
-    def _report(self, table: Timetable, declared: list[str], removed: list[str]) -> None:
+    def _report(self, declared: list[str], removed: list[str]) -> None:
         if declared:
             _logger.info("queue '%s' now has this worker's schedules %s", self._worker.queue, declared)
         if removed:
             message = "queue '%s' no longer has the schedules %s, because no running worker declares them"
             _logger.info(message, self._worker.queue, removed)
-        others = sorted({*table.schedules} - {*self._declared.schedules})
-        if others and not (self._has_declared or self._is_complete):
-            _logger.warning(
-                "queue '%s' also has the schedules %s, which this worker does not declare; they keep ticking "
-                "until you run `streamctl schedule delete`",
-                self._worker.queue,
-                others,
-            )
 
     async def _changes(self, stored: Stored) -> _Changes:
         """Return what this worker may change now.
@@ -312,7 +299,7 @@ class Scheduler:
         found = table.schedules
         names = {name for name in declared if name in found and found[name].declared_by != version}
         is_unknown = version not in table.versions
-        may_remove = self._is_complete and any(name not in declared for name in found)
+        may_remove = any(name not in declared for name in found)
         running = {version}
         if names or is_unknown or may_remove:
             info = await describe_queue(self._client, self._store.name)

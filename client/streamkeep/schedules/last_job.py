@@ -5,15 +5,19 @@ from __future__ import annotations
 from streamkeep._cluster.client import Client
 from streamkeep.admin.queues import count_jobs, describe_queue, offsets_of
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnknownGroupError, UnknownPartitionError
+from streamkeep_common.errors import TimedOutError, UnknownGroupError, UnknownPartitionError
 from streamkeep_proto.v1.schedules_pb2 import JobPosition
 
 ATTEMPTS = 10
 RETRY_S = 0.1
 
 
+class UndecidedError(TimedOutError):
+    """The queue's host cannot tell yet whether a job has finished."""
+
+
 async def is_unfinished(client: Client, queue: str, topic: str, job: JobPosition) -> bool:
-    """Return whether the job is waiting or running. In doubt it is not, so that no schedule stops."""
+    """Return whether the job is waiting or running. Raises UndecidedError in doubt."""
     try:
         info = await describe_queue(client, queue)
         progress = next((each for each in info.partitions if each.partition == job.partition), None)
@@ -38,8 +42,6 @@ async def _is_counted(client: Client, queue: str, job: JobPosition) -> bool:
     for _ in range(ATTEMPTS):
         offsets = job.offset, job.offset + 1, job.offset
         counts = [each for at in offsets for each in await count_jobs(client, queue, {job.partition: at})]
-        if not counts:  # The host is of 0.6.0 or earlier.
-            break
         if not any(each.is_estimate for each in counts):
             before, with_job, before_again = (each.unfinished_before for each in counts)
             if with_job > before:
@@ -47,4 +49,4 @@ async def _is_counted(client: Client, queue: str, job: JobPosition) -> bool:
             if with_job <= before_again:
                 return False
         await client.clock.sleep(RETRY_S)  # The host is rereading records, or earlier jobs are finishing.
-    return False
+    raise UndecidedError("the queue's host cannot tell yet whether the schedule's last job has finished")

@@ -36,9 +36,9 @@ class Schedule:
                     needs the extra `cron`.
     time_zone       the zone of `cron`, such as "UTC" or "Europe/Berlin".
     every           whole seconds, up to 365 days. The ticks are its multiples since 1970-01-01 UTC.
-    missed          after an outage, "merge" enqueues one job for all missed ticks, and "each" one for each.
-    overlap         with "merge", a tick gets no job while the schedule's last job is waiting or running. The
-                    first tick after that job has finished stands for those too.
+    missed          with "merge", a tick gets no job while the schedule's last one is unfinished, and one job
+                    stands for all ticks that were missed in that way or in an outage. With "each", every
+                    tick gets a job, and these may run at the same time.
 
     Raises ValueError if the arguments are invalid.
     """
@@ -51,7 +51,6 @@ class Schedule:
     time_zone: str | None = None
     every: timedelta | None = None
     missed: Literal["merge", "each"] = "merge"
-    overlap: Literal["allow", "merge"] = "allow"
 
     def __post_init__(self) -> None:
         if not (isinstance(self.name, str) and _NAME.fullmatch(self.name)):
@@ -61,14 +60,6 @@ class Schedule:
             )
         if self.missed not in ("merge", "each"):
             raise ValueError(f"schedule '{self.name}': missed must be 'merge' or 'each', not {self.missed!r}")
-        if self.overlap not in ("allow", "merge"):
-            raise ValueError(
-                f"schedule '{self.name}': overlap must be 'allow' or 'merge', not {self.overlap!r}"
-            )
-        if (self.missed, self.overlap) == ("each", "merge"):
-            raise ValueError(
-                f"schedule '{self.name}': missed='each' gives every tick a job, so overlap cannot be 'merge'"
-            )
         try:
             timing = _timing_of(self)
             next(ticks_after(timing, 0))
@@ -125,7 +116,7 @@ def encoded_job(schedule: Schedule, topic: str, encoder: RecordEncoder) -> Sched
         value=value,
         is_for_each_tick=schedule.missed == "each",
         is_task_call=isinstance(given, Call),
-        merges_overlaps=schedule.overlap == "merge",
+        merges_overlaps=schedule.missed == "merge",
     )
 
 

@@ -54,7 +54,7 @@ class WaitingJobs:
         self, controls: Controls, topic: str, queue: str, timeout_s: float, options: Mapping[str, Any]
     ) -> None:
         # Only `fire_tick` enqueues ticks.
-        self._options: Mapping[str, Any] = {**options, "schedules": (), "schedules_complete": False}
+        self._options: Mapping[str, Any] = {**options, "schedules": None}
         self._timeout_s = timeout_s
         self._client = Client(controls.bootstrap, tls=controls.tls)
         self._topic, self._queue = topic, queue

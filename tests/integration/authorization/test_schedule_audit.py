@@ -7,13 +7,13 @@ from tests.integration.authorization.world import simulated
 
 
 def every(name, seconds, value=b"secret"):
-    return Schedule(name, value, every=timedelta(seconds=seconds))
+    return Schedule(name, value, every=timedelta(seconds=seconds), missed="each")  # No worker runs the jobs.
 
 
-async def work(world, *schedules, **options):
+async def work(world, *schedules):
     """Run a worker through several ticks."""
     client = world.client_of("ann")
-    async with QueueConsumer(client, "orders", queue="q", schedules=schedules, **options):
+    async with QueueConsumer(client, "orders", queue="q", schedules=schedules):
         await world.sleep(12)
 
 
@@ -34,7 +34,7 @@ async def test_adding_changing_and_removing_are_logged_once_and_ticks_and_restar
     await work(world, every("a", 5), every("b", 5), every("c", 5))
     await world.sleep(20)  # The change shares its transaction with the missed ticks.
     await work(world, every("a", 6), every("b", 5), every("c", 5, b"another secret"))
-    await work(world, every("a", 6), every("b", 5), schedules_complete=True)
+    await work(world, every("a", 6), every("b", 5))
     for name in ("a", "b"):
         await Admin(world.client_of("bob")).delete_schedule("q", name)
     assert await changes(world) == [

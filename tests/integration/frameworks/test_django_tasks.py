@@ -332,7 +332,7 @@ def test_the_check_warns_of_each_bad_schedule_and_of_bad_options(project):
         "never": DIGEST | {"cron": "0 3 * *"},
         "unfit": DIGEST | {"task": "task_project.tasks.refuse"},
     }
-    project.settings["OPTIONS"]["schedules"] = {"good": DIGEST | {"overlap": "merge"}, **bad}
+    project.settings["OPTIONS"]["schedules"] = {"good": DIGEST | {"missed": "each"}, **bad}
     said = project.manage("check")
     assert said.count("streamkeep.W001") == 3 and all(f"['{name}']" in said for name in bad)
     project.settings["OPTIONS"]["worker"] = {"max_failure": 1}
@@ -340,7 +340,6 @@ def test_the_check_warns_of_each_bad_schedule_and_of_bad_options(project):
 
 
 def test_a_complete_list_of_schedules_removes_even_the_last_one(project):
-    project.settings["OPTIONS"] |= {"schedules_complete": True}
     with blocking.Admin(project.cluster.bootstrap) as admin:
         for schedules in ({"digest": DIGEST}, {}):
             project.work("--queue=mail", OPTIONS=project.settings["OPTIONS"] | {"schedules": schedules})

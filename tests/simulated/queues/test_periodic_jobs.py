@@ -126,7 +126,7 @@ def test_without_workers_the_timer_becomes_an_active_job_at_the_tick_and_not_bef
             await asyncio.sleep(2)
         assert (await world.admin.describe_queue(TIMERS)).active == 0
         await asyncio.sleep(20)
-        assert (await world.admin.describe_queue(TIMERS)).active == 1
+        assert (await world.admin.describe_queue(TIMERS)).active == 2  # A tick stores two timetables.
 
     on_cluster(story)
 
@@ -223,7 +223,7 @@ def test_a_schedule_that_cannot_be_enqueued_holds_up_neither_the_others_nor_a_st
             await world.admin.alter_topic_settings("t", set=setting)
         await asyncio.sleep(60)
         for name in "ab":
-            world.spawn_worker(name, into(jobs), schedules=good)
+            world.spawn_worker(name, into(jobs), schedules=[bad, *good])
         await world.until(lambda: len(jobs) >= 8, within_s=28)
         for name in "az":
             assert_each_once([each for each in await enqueued(world) if each.schedule == name], 4)
