@@ -1091,6 +1091,139 @@ class DeleteOffsetsResponse(_message.Message):
 Global___DeleteOffsetsResponse: _TypeAlias = DeleteOffsetsResponse  # noqa: Y015
 
 @_typing.final
+class ListReadersRequest(_message.Message):
+    """---- for retention ----
+
+    The partitions whose readers to list.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPICS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReadTopic]:
+        """Each topic may appear only once."""
+
+    def __init__(
+        self,
+        *,
+        topics: _abc.Iterable[Global___ReadTopic] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListReadersRequest: _TypeAlias = ListReadersRequest  # noqa: Y015
+
+@_typing.final
+class ReadTopic(_message.Message):
+    """Partitions of one topic."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    NAMED_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The partition numbers, from 0."""
+
+    @_builtins.property
+    def named(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The readers whose own positions to list: the topic's `retain_for`."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
+        named: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["named", b"named", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadTopic: _TypeAlias = ReadTopic  # noqa: Y015
+
+@_typing.final
+class ListReadersResponse(_message.Message):
+    """The positions of the readers that one broker hosts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OFFSETS_PARTITIONS_FIELD_NUMBER: _builtins.int
+    POSITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def offsets_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The partitions of `__consumer_offsets` that the answer covers. It omits those that are loading, and those whose
+        leadership the broker could not confirm.
+        """
+
+    @_builtins.property
+    def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReaderPosition]:
+        """In no particular order. A partition without readers has none."""
+
+    def __init__(
+        self,
+        *,
+        offsets_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        positions: _abc.Iterable[Global___ReaderPosition] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets_partitions", b"offsets_partitions", "positions", b"positions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListReadersResponse: _TypeAlias = ListReadersResponse  # noqa: Y015
+
+@_typing.final
+class ReaderPosition(_message.Message):
+    """A committed offset that retention must consider."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    name: _builtins.str
+    """A name from ReadTopic.named that has committed here. If empty, the position stands for all readers: those of each
+    leader epoch are summed up by their lowest and their highest offset.
+    """
+    offset: _builtins.int
+    """The next offset to consume. It is 0 for a provisional offset, and for a reader of the topic that has none here."""
+    leader_epoch: _builtins.int
+    """As in PartitionOffset."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        name: _builtins.str = ...,
+        offset: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "name", b"name", "offset", b"offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReaderPosition: _TypeAlias = ReaderPosition  # noqa: Y015
+
+@_typing.final
 class ListGroupsRequest(_message.Message):
     """Which groups to list."""
 

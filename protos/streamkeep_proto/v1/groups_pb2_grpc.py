@@ -70,6 +70,11 @@ class GroupServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
                 _registered_method=True)
+        self.ListReaders = channel.unary_unary(
+                '/streamkeep.v1.GroupService/ListReaders',
+                request_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersResponse.FromString,
+                _registered_method=True)
 
 
 class GroupServiceServicer:
@@ -127,6 +132,13 @@ class GroupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListReaders(self, request, context):
+        """Only for brokers: how far the groups that this broker hosts have read some partitions. Retention waits for them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_GroupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -164,6 +176,11 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.DeleteGroups,
                     request_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.SerializeToString,
+            ),
+            'ListReaders': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListReaders,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -356,6 +373,33 @@ class GroupService:
             '/streamkeep.v1.GroupService/DeleteGroups',
             streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListReaders(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.GroupService/ListReaders',
+            streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_groups__pb2.ListReadersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -97,6 +97,8 @@ class GroupServiceStub:
     """Returns the members and assignments of groups, including what a rebalance is waiting for."""
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
     """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
+    ListReaders: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListReadersRequest, _groups_pb2.ListReadersResponse]
+    """Only for brokers: how far the groups that this broker hosts have read some partitions. Retention waits for them."""
 
 @_typing.type_check_only
 class GroupServiceAsyncStub(GroupServiceStub):
@@ -121,6 +123,8 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """Returns the members and assignments of groups, including what a rebalance is waiting for."""
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
     """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
+    ListReaders: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListReadersRequest, _groups_pb2.ListReadersResponse]  # type: ignore[assignment]
+    """Only for brokers: how far the groups that this broker hosts have read some partitions. Retention waits for them."""
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the groups that it hosts."""
@@ -184,5 +188,13 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteGroupsResponse, _abc.Awaitable[_groups_pb2.DeleteGroupsResponse]]:
         """Deletes empty groups and their committed offsets. A share group's queues are deleted with it."""
+
+    @_abc_1.abstractmethod
+    def ListReaders(
+        self,
+        request: _groups_pb2.ListReadersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.ListReadersResponse, _abc.Awaitable[_groups_pb2.ListReadersResponse]]:
+        """Only for brokers: how far the groups that this broker hosts have read some partitions. Retention waits for them."""
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
