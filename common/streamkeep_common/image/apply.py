@@ -23,7 +23,6 @@ from streamkeep_common.image.features import (
     MIN_FEATURE_LEVEL,
     MIRROR_FEATURE_LEVEL,
     PREDECESSORS_FEATURE_LEVEL,
-    RECOVERY_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
     SET_ASIDE_FEATURE_LEVEL,
     TIER_FEATURE_LEVEL,
@@ -73,6 +72,14 @@ LOST_PRODUCER_IDS = 1 << 32
 
 Brokers may still allocate ids from blocks that the recovery lost. If a second producer got the same id, its
 first record would be mistaken for a duplicate.
+"""
+
+_RAISES_EPOCHS_SINCE = 3
+_AWAITS_LOGS_SINCE = 11
+"""The feature levels from which a forced recovery has had each of its effects.
+
+Replaying an old recovery must do what it did at the time, or the image would differ from the one on which the
+later entries were decided. So these never follow the minimum feature level.
 """
 
 T = TypeVar("T")
@@ -144,10 +151,10 @@ def _quorum(edit: ImageEdit, record: QuorumRecord) -> None:
     if any(len(member.directory_id) != ID_BYTES for member in record.members):
         raise InvalidEditError(f"the data directory id of each quorum member must have {ID_BYTES} bytes")
     is_recovered = edit.quorum is not None and record.cluster_epoch > edit.quorum.cluster_epoch
-    if is_recovered and edit.feature_level >= MIN_FEATURE_LEVEL:  # lower levels left the epochs unchanged
+    if is_recovered and edit.feature_level >= _RAISES_EPOCHS_SINCE:
         edit.raise_epochs(LOST_EPOCHS)
         edit.next_producer_id += LOST_PRODUCER_IDS
-    if is_recovered and edit.feature_level >= RECOVERY_FEATURE_LEVEL:
+    if is_recovered and edit.feature_level >= _AWAITS_LOGS_SINCE:
         # A replica may have left the ISR in a lost entry. If it led, the others would truncate their logs.
         edit.await_longest_logs()
     edit.quorum = QuorumRecord()
