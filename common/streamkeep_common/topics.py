@@ -35,6 +35,9 @@ TRANSACTIONS_PARTITIONS = 16
 It can never change, because transactional ids are hashed to these partitions.
 """
 
+INTERNAL_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
+"""The topics that only brokers write. No user's topic may have one of these names."""
+
 SCHEMAS_TOPIC = "__schemas"
 """The topic that stores the schema registry's state. Brokers treat it like any other."""
 

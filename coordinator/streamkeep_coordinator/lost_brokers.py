@@ -12,7 +12,6 @@ from typing import NamedTuple
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import BrokerImage, ClusterImage
-from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.seams import Clock, Network, RpcError
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.controller import Controller
@@ -111,7 +110,7 @@ class LostBrokers:
             await self._clock.sleep(POLL_S)
             image = self._controller.image
             self._note_absences(image)
-            if self._replacing is None or image.feature_level < SET_ASIDE_FEATURE_LEVEL:
+            if self._replacing is None:
                 continue
             lost = [
                 each for each in self._absent_for(self._replacing.after_s) if each in image.replica_counts

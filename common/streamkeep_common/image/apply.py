@@ -11,21 +11,10 @@ from copy import deepcopy
 from functools import lru_cache
 from typing import Any, TypeVar
 
-from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
-    DEFAULTS_FEATURE_LEVEL,
-    ERASURE_FEATURE_LEVEL,
-    GROUPS_FEATURE_LEVEL,
-    HOLD_FEATURE_LEVEL,
-    KAFKA_ADMIN_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
-    MIRROR_FEATURE_LEVEL,
-    PREDECESSORS_FEATURE_LEVEL,
-    SECURITY_FEATURE_LEVEL,
-    SET_ASIDE_FEATURE_LEVEL,
-    TIER_FEATURE_LEVEL,
     check_feature_level,
     check_known,
 )
@@ -189,8 +178,6 @@ def _broker_fenced(edit: ImageEdit, record: BrokerFencedRecord) -> None:
 
 
 def _topic(edit: ImageEdit, record: TopicRecord) -> None:
-    if record.internal:
-        _check_level(edit, GROUPS_FEATURE_LEVEL, "an internal topic")
     edit.add_topic(TopicImage(record.topic_id, record.name, internal=record.internal))
 
 
@@ -331,29 +318,24 @@ def _setting(edit: ImageEdit, record: SettingRecord) -> None:
 
 
 def _kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
-    _check_level(edit, KAFKA_ADMIN_FEATURE_LEVEL, "a Kafka config")
     draft = edit.draft(record.topic_id)
     draft.kafka_configs = _with_value(draft.kafka_configs, record)
 
 
 def _topic_default(edit: ImageEdit, record: SettingRecord) -> None:
-    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a topic default")
     covering = edit.defaults.covering_state - {record.name}
     if record.covers_state:
-        _check_level(edit, ERASURE_FEATURE_LEVEL, "a topic default that covers changelogs")
         covering |= {record.name}
     cluster = _with_value(edit.defaults.cluster, record)
     edit.set_defaults(edit.defaults._replace(cluster=cluster, covering_state=covering))
 
 
 def _coordinator_defaults(edit: ImageEdit, record: CoordinatorDefaultsRecord) -> None:
-    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a topic default")
     settings = {each.name: each.value for each in record.settings}
     edit.set_defaults(edit.defaults._replace(coordinator=settings), keeps_values=True)
 
 
 def _cluster_kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
-    _check_level(edit, DEFAULTS_FEATURE_LEVEL, "a broker config")
     edit.kafka_configs = _with_value(edit.kafka_configs, record)
 
 
@@ -364,7 +346,6 @@ def _with_value(values: Mapping[str, str], record: SettingRecord) -> dict[str, s
 
 
 def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
-    _check_level(edit, MIRROR_FEATURE_LEVEL, "a mirror topic")
     draft = edit.draft(record.topic_id)
     if draft.mirror is not None and record.version != draft.mirror.version + 1:
         raise InvalidEditError(
@@ -379,7 +360,6 @@ def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
 
 
 def _deletion_hold(edit: ImageEdit, record: DeletionHoldRecord) -> None:
-    _check_level(edit, HOLD_FEATURE_LEVEL, "a hold on deletion")
     if record.topic_id:
         edit.draft(record.topic_id).hold = deepcopy(record.hold) if record.hold.cause else None
         return
@@ -390,23 +370,19 @@ def _deletion_hold(edit: ImageEdit, record: DeletionHoldRecord) -> None:
 
 
 def _set_aside_switch(edit: ImageEdit, record: SetAsideSwitchRecord) -> None:
-    _check_level(edit, SET_ASIDE_FEATURE_LEVEL, "the switch for setting brokers aside")
     edit.set_aside_disabled = record.disabled
 
 
 def _tier_store(edit: ImageEdit, record: TierStoreRecord) -> None:
-    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
     edit.tier_store = TierStoreRecord()  # a copy, as in `_mirror`
     edit.tier_store.CopyFrom(record)
 
 
 def _predecessors(edit: ImageEdit, record: PredecessorsRecord) -> None:
-    _check_level(edit, PREDECESSORS_FEATURE_LEVEL, "a cluster's predecessor")
     edit.predecessors = tuple(deepcopy(record).predecessors)
 
 
 def _tier(edit: ImageEdit, record: TierRecord) -> None:
-    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
     draft = edit.draft(record.topic_id)
     if record.partition >= len(draft.partitions):
         raise InvalidEditError(f"{draft.name} has no partition {record.partition}")
@@ -415,7 +391,6 @@ def _tier(edit: ImageEdit, record: TierRecord) -> None:
 
 
 def _tier_folder(edit: ImageEdit, record: TierFolderRecord) -> None:
-    _check_level(edit, TIER_FEATURE_LEVEL, "tiered storage")
     folders = edit.deleted_folders = {**edit.deleted_folders, record.folder: record.deleted_at_ms}
     if not record.deleted_at_ms:
         del folders[record.folder]
@@ -429,16 +404,6 @@ def _producer_ids(edit: ImageEdit, record: ProducerIdsRecord) -> None:
             f"the next producer id cannot decrease from {edit.next_producer_id} to {record.next_producer_id}"
         )
     edit.next_producer_id = record.next_producer_id
-
-
-def _access(edit: ImageEdit) -> AccessEdit:
-    _check_level(edit, SECURITY_FEATURE_LEVEL, "a user, ACL or quota")
-    return edit.access()
-
-
-def _check_level(edit: ImageEdit, level: int, what: str) -> None:
-    if edit.feature_level < level:
-        raise InvalidEditError(f"{what} is not allowed at feature level {edit.feature_level}")
 
 
 _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
@@ -468,10 +433,10 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "tier_folder": _tier_folder,
     "producer_ids": _producer_ids,
     "quorum": _quorum,
-    "user": lambda edit, record: _access(edit).set_user(record),
-    "acl": lambda edit, record: _access(edit).add_acl(record),
-    "acl_removed": lambda edit, record: _access(edit).remove_acl(record),
-    "quota": lambda edit, record: _access(edit).set_quota(record),
+    "user": lambda edit, record: edit.access().set_user(record),
+    "acl": lambda edit, record: edit.access().add_acl(record),
+    "acl_removed": lambda edit, record: edit.access().remove_acl(record),
+    "quota": lambda edit, record: edit.access().set_quota(record),
 }
 
 

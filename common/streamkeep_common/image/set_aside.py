@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sized
 
-from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage
 from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK, SetAside
 
@@ -23,7 +22,7 @@ LEAST_COPIES = 2
 
 def sets_aside(image: ClusterImage) -> bool:
     """Return whether the cluster's brokers probe each other, and can be set aside."""
-    return image.feature_level >= SET_ASIDE_FEATURE_LEVEL and not image.set_aside_disabled
+    return not image.set_aside_disabled
 
 
 def is_minority(some: Sized, machines: Sized) -> bool:

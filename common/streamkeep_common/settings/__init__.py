@@ -9,12 +9,11 @@ from streamkeep_common.settings.coordinator import COORDINATOR_SETTINGS, Coordin
 from streamkeep_common.settings.describe import Origin, described
 from streamkeep_common.settings.load import Loaded, load
 from streamkeep_common.settings.table import Setting, SettingsTable
-from streamkeep_common.settings.topic import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, TopicSettings
+from streamkeep_common.settings.topic import COMPACT, TOPIC_SETTINGS, TopicSettings
 
 __all__ = [
     "BROKER_SETTINGS",
     "COMPACT",
-    "COMPACTION_SETTINGS",
     "COORDINATOR_SETTINGS",
     "TOPIC_SETTINGS",
     "BrokerSettings",

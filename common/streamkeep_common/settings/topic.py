@@ -21,13 +21,8 @@ from streamkeep_common.settings.types import (
 
 COMPACT, DELETE, NO_CLEANUP = "compact", "delete", "none"
 
-COMPACTION_SETTINGS = frozenset(
-    {"min_cleanable_ratio", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms"}
-)
-"""The settings that apply only to compacted topics, and that older brokers do not support."""
-
 TIER_SETTINGS = frozenset({"tier", "local_retention_ms", "local_retention_bytes", "tier_upload_ms"})
-"""The settings of tiered storage, which older brokers do not support."""
+"""The settings of tiered storage."""
 
 TOTAL_RETENTION = -2
 """The value of a local retention limit that keeps on disk whatever the topic retains."""
@@ -51,9 +46,10 @@ class TopicRow:
     default: str
     doc: str
     _: KW_ONLY
-    feature_level: int
-    """The level in `image/features.py` from which the setting may be stored. A server that does not know the
-    setting cannot load a topic that has it, so a new one needs a level that no release supports yet.
+    feature_level: int = 0
+    """The level in `image/features.py` from which the setting may be stored, or 0 if every supported level
+    has it. A server that does not know the setting cannot load a topic that has it, so a new one needs a
+    level that no release supports yet.
     """
     is_mirrored: bool
     """Whether a mirror copies it. One that depends on a cluster's brokers or storage stays local."""
@@ -65,7 +61,6 @@ TOPIC_ROWS = (
         duration(0, _LONGEST_MS, special=_FOREVER),
         "604800000",
         "A segment is deleted when its newest record is older than this. Default 7 days.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -73,7 +68,6 @@ TOPIC_ROWS = (
         size(0, _LARGEST_BYTES, special=_NO_BOUND),
         "-1",
         "A partition's oldest segments are deleted as long as the remaining ones total at least this size.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -81,7 +75,6 @@ TOPIC_ROWS = (
         size(4 * KIB, MAX_SEGMENT_BYTES),
         str(GIB),
         "A partition rolls a new segment before the active segment grows past this size.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -90,7 +83,6 @@ TOPIC_ROWS = (
         "604800000",
         "A partition rolls a new segment when the first record of the active segment is this old. "
         "Default 7 days.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -98,7 +90,6 @@ TOPIC_ROWS = (
         size(1 * KIB, MAX_BATCH_BYTES),
         str(MAX_BATCH_BYTES),
         "The maximum size of a batch as it is stored: after compression and including its header.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -107,7 +98,6 @@ TOPIC_ROWS = (
         "fsync",
         "What a replica does before it acknowledges a write: `fsync` flushes it to disk, so that a "
         "power failure loses nothing; `os` only writes it to the page cache, as Kafka does.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -116,7 +106,6 @@ TOPIC_ROWS = (
         "2",
         "The minimum number of replicas that must have a record before it is acknowledged. It never "
         "exceeds the topic's replication factor.",
-        feature_level=3,
         is_mirrored=False,
     ),
     TopicRow(
@@ -125,7 +114,6 @@ TOPIC_ROWS = (
         "off",
         "Whether a replica that may lack acknowledged records can become leader when no other replica "
         "is available. `on` favors availability at the risk of data loss.",
-        feature_level=3,
         is_mirrored=False,
     ),
     TopicRow(
@@ -135,7 +123,6 @@ TOPIC_ROWS = (
         "The maximum number of bytes per second, per partition, that the leader sends to a replica "
         "that is far behind. This includes new writes, so the replica catches up only if the write "
         "rate is lower.",
-        feature_level=3,
         is_mirrored=False,
     ),
     TopicRow(
@@ -144,7 +131,6 @@ TOPIC_ROWS = (
         "create",
         "Whether a record's timestamp is set by the producer (`create`) or by the leader when it "
         "appends the record (`append`).",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -153,7 +139,6 @@ TOPIC_ROWS = (
         "-1",
         "How far a record's timestamp may be behind the broker's clock. Applies only if timestamp_type "
         "is `create`.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -162,7 +147,6 @@ TOPIC_ROWS = (
         "3600000",
         "How far a record's timestamp may be ahead of the broker's clock. Applies only if "
         "timestamp_type is `create`. Default 1 hour.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -170,7 +154,6 @@ TOPIC_ROWS = (
         size(0, _LARGEST_BYTES, special=((-1, "the broker's setting"),)),
         "-1",
         "Writes are rejected while the file system has less free space than this.",
-        feature_level=3,
         is_mirrored=False,
     ),
     TopicRow(
@@ -178,7 +161,6 @@ TOPIC_ROWS = (
         size(1, MAX_SEGMENT_BYTES),
         "4096",
         "The number of log bytes between consecutive entries of the offset and time indexes.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -188,7 +170,6 @@ TOPIC_ROWS = (
         "How old records are removed: `delete` deletes whole segments by age and size; `compact` keeps "
         "the latest record of each key indefinitely and drops records without a key; `none` keeps "
         "every record.",
-        feature_level=3,
         is_mirrored=True,
     ),
     TopicRow(
@@ -196,7 +177,6 @@ TOPIC_ROWS = (
         Ratio(),
         "0.5",
         "A partition is compacted when at least this fraction of it was written since its last compaction.",
-        feature_level=4,
         is_mirrored=True,
     ),
     TopicRow(
@@ -204,7 +184,6 @@ TOPIC_ROWS = (
         duration(0, _LONGEST_MS),
         "0",
         "The minimum time that a record stays in a compacted topic, even if a newer record has the same key.",
-        feature_level=4,
         is_mirrored=True,
     ),
     TopicRow(
@@ -213,7 +192,6 @@ TOPIC_ROWS = (
         "-1",
         "A partition is compacted, regardless of min_cleanable_ratio, once a record has waited this "
         "long for compaction.",
-        feature_level=4,
         is_mirrored=True,
     ),
     TopicRow(
@@ -222,7 +200,6 @@ TOPIC_ROWS = (
         "86400000",
         "How long a compacted topic retains a tombstone after the tombstone's first compaction. "
         "Default 1 day.",
-        feature_level=4,
         is_mirrored=True,
     ),
     TopicRow(
@@ -231,7 +208,6 @@ TOPIC_ROWS = (
         "off",
         "Whether leaders copy the topic's records to the cluster's bucket. `off` stops the uploads, "
         "and what was uploaded stays readable.",
-        feature_level=14,
         is_mirrored=False,
     ),
     TopicRow(
@@ -240,7 +216,6 @@ TOPIC_ROWS = (
         "-2",
         "An uploaded segment leaves the brokers' disks when its newest record is older than this. "
         "Compacted topics stay whole on disk.",
-        feature_level=14,
         is_mirrored=False,
     ),
     TopicRow(
@@ -249,7 +224,6 @@ TOPIC_ROWS = (
         "-2",
         "A partition's oldest uploaded segments leave the brokers' disks as long as the remaining ones "
         "total at least this size.",
-        feature_level=14,
         is_mirrored=False,
     ),
     TopicRow(
@@ -258,7 +232,6 @@ TOPIC_ROWS = (
         "3600000",
         "The leader of a tiered partition rolls its active segment for upload once records have waited "
         "in it for this long. Default 1 hour.",
-        feature_level=14,
         is_mirrored=False,
     ),
     TopicRow(
@@ -266,7 +239,6 @@ TOPIC_ROWS = (
         Choice(("off", "on")),
         "off",
         "Whether brokers may write the dead letters of share groups to this topic.",
-        feature_level=20,
         is_mirrored=True,
     ),
     TopicRow(
@@ -276,7 +248,6 @@ TOPIC_ROWS = (
         "The groups, queues, share groups, sinks (`connect.NAME`) and Streams applications that must "
         "finish a record before it is deleted by age, or a tombstone before it is removed. Their offsets "
         "in the topic never expire. retention_bytes does not wait for them.",
-        feature_level=21,
         is_mirrored=True,
     ),
 )

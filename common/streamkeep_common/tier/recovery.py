@@ -12,7 +12,6 @@ from typing import Final, TypeAlias
 from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.apply import LOST_EPOCHS
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_ADOPTED,
     BUCKET_IGNORED,
@@ -71,7 +70,7 @@ def choose(store: TierStoreRecord, choice: Choice, *, cluster_id: str, token: st
 def may_have_lost_pointers(image: ClusterImage, topic: TopicImage) -> bool:
     """Return whether a partition without a pointer may have had one that a forced recovery has dropped."""
     is_older = topic.partitions[0].leader_epoch >= LOST_EPOCHS  # a recovery raises the epochs that far
-    return image.cluster_epoch > 1 and (is_older or image.feature_level < BUCKET_RECOVERY_FEATURE_LEVEL)
+    return image.cluster_epoch > 1 and is_older
 
 
 def bucket_findings(store: TierStoreRecord | None) -> Iterator[Finding]:

@@ -8,23 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import chain
 
-from streamkeep_common.authorization.terms import EXPORT_USERS, SUBJECT, TOPIC, USER_PREFIX
+from streamkeep_common.authorization.terms import TOPIC, USER_PREFIX
 from streamkeep_common.authorization.validation import (
     MAX_QUOTA_LIMIT,
     check_acl,
     check_quota_entity,
     check_user_name,
     check_verifier,
-    feature_level_of,
 )
 from streamkeep_common.errors import InvalidRequestError, UnknownUserError, UserExistsError
 from streamkeep_common.image import (
-    KAFKA_ADMIN_FEATURE_LEVEL,
-    KAFKA_FEATURE_LEVEL,
-    SECURITY_FEATURE_LEVEL,
-    SUBJECT_ACLS_FEATURE_LEVEL,
     Acl,
     ClusterImage,
     Quota,
@@ -38,10 +32,8 @@ from streamkeep_common.image.access import (
     acl_to_record,
     quota_to_record,
 )
-from streamkeep_common.image.features import TEAM_ACLS_FEATURE_LEVEL, USER_EXPORT_FEATURE_LEVEL
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_ACLS, MAX_ITEMS_PER_REQUEST, MAX_QUOTAS, MAX_USERS
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.authorization_pb2 import (
     AlterAclsRequest,
     AlterAclsResponse,
@@ -57,11 +49,6 @@ from streamkeep_proto.v1.authorization_pb2 import (
 from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserRecord
 
 _KEY_BYTES = {SCRAM_SHA_256: 32, SCRAM_SHA_512: 64}
-_NEEDS_NEW_CLIENTS = (
-    "this is the first rule for a group of users or a config operation, so schema registries, consoles, "
-    "mirror links and backup jobs now need a release after 0.3.0: older registries and consoles ignore such "
-    "rules, even those that deny, and older links and restores fail on them"
-)
 
 
 def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
@@ -72,14 +59,11 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
     """
     if request.only_mechanism:
         return _alter_mechanism(image, request)
-    check_level(image, SECURITY_FEATURE_LEVEL, "a user")
     name, verifier = request.user.name, ScramVerifier.from_record(request.user)
     with validating():
         check_user_name(name)
         if verifier is not None:
             check_verifier(verifier)
-    if verifier is not None and image.feature_level < KAFKA_FEATURE_LEVEL:
-        verifier = verifier._replace(sha512=None)
     known, draft = image.access.users.get(name), Draft(image)
     # A retry carries the same salted verifier, so it changes nothing.
     if verifier != known:
@@ -94,7 +78,6 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
 
 def _alter_mechanism(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
     """Set or delete a user's credentials for one SCRAM mechanism, and keep those for the other."""
-    check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, "a password for one SCRAM mechanism")
     name, mechanism = request.user.name, request.only_mechanism
     known, given = image.access.users.get(name), ScramVerifier.from_record(request.user)
     parts = {} if known is None else known.by_mechanism()
@@ -119,7 +102,6 @@ def import_users(
     """Store users that another cluster has exported. An existing user changes only if the request names the
     password that it has.
     """
-    check_level(image, USER_EXPORT_FEATURE_LEVEL, "an import of users")
     if len(request.users) > MAX_ITEMS_PER_REQUEST:
         raise InvalidRequestError(f"one request may import at most {MAX_ITEMS_PER_REQUEST} users")
     if len({each.user.name for each in request.users}) < len(request.users):
@@ -163,16 +145,9 @@ def _outcome_of(
 
 
 def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[AlterAclsResponse]:
-    check_level(image, SECURITY_FEATURE_LEVEL, "an ACL")
     if len(request.add) + len(request.remove) > MAX_ITEMS_PER_REQUEST:
         raise InvalidRequestError(f"one request may change at most {MAX_ITEMS_PER_REQUEST} ACLs")
     to_add, to_remove = _checked(request.add), _checked(request.remove)
-    if any(acl.resource_type == SUBJECT for acl in to_add):
-        check_level(image, SUBJECT_ACLS_FEATURE_LEVEL, "an ACL on a subject")
-    if newest := _first_team_rule(to_add):
-        check_level(image, TEAM_ACLS_FEATURE_LEVEL, f"the rule `{newest}`")
-    if any(acl.operation == EXPORT_USERS for acl in to_add):
-        check_level(image, USER_EXPORT_FEATURE_LEVEL, f"an ACL for {EXPORT_USERS}")
     if both := set(to_add) & set(to_remove):
         raise InvalidRequestError(f"the rule `{min(both)}` is both added and removed")
     added = [acl_to_record(acl) for acl in to_add if not image.access.has_acl(acl)]
@@ -185,14 +160,11 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
         *principal_warnings(image, {acl.principal for acl in to_add}),
         *_topic_warnings(image, to_add),
     ]
-    if newest and not _first_team_rule(chain.from_iterable(image.access.acls.values())):
-        warnings.insert(0, _NEEDS_NEW_CLIENTS)
     answer = AlterAclsResponse(added=added, removed=removed, warnings=warnings)
     return draft.decide(answer, validate_only=request.validate_only)
 
 
 def alter_quota(image: ClusterImage, request: AlterQuotaRequest) -> Decision[AlterQuotaResponse]:
-    check_level(image, SECURITY_FEATURE_LEVEL, "a quota")
     key = request.quota.principal, request.quota.client_id
     with validating():
         check_quota_entity(*key)
@@ -249,10 +221,6 @@ def _topic_warnings(image: ClusterImage, acls: Iterable[Acl]) -> Iterator[str]:
         if start and wanted not in names:
             known = names[start : names.index("\n", start)]
             yield f"{name!r} does not match the topic {known!r}: names are case-sensitive"
-
-
-def _first_team_rule(acls: Iterable[Acl]) -> Acl | None:
-    return next((acl for acl in acls if feature_level_of(acl) == TEAM_ACLS_FEATURE_LEVEL), None)
 
 
 def _checked(records: Sequence[AclRecord]) -> list[Acl]:

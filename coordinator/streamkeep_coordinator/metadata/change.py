@@ -14,7 +14,6 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.defaults import changed_values, resolve
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, ERASURE_FEATURE_LEVEL
 from streamkeep_common.image.throttles import is_throttle
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS, TopicSettings
 from streamkeep_common.settings.topic import LOCAL_SETTINGS, RETAIN_FOR
@@ -37,7 +36,6 @@ from streamkeep_coordinator.metadata.tier_pointers import repurposed_pointers
 from streamkeep_coordinator.metadata.tier_store import (
     check_tier_settings,
     deleted_folder,
-    without_idle_tier_settings,
 )
 from streamkeep_coordinator.metadata.topic_settings import (
     CLEANUP_POLICY,
@@ -45,10 +43,8 @@ from streamkeep_coordinator.metadata.topic_settings import (
     check_retain_for,
     check_settings_known,
     is_flushed,
-    known_defaults,
     without_newer_defaults,
 )
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicDefaultsRequest,
     AlterTopicDefaultsResponse,
@@ -80,7 +76,7 @@ def alter_topic_settings(
     """Change topic settings, atomically per topic. Setting a value that is already set changes nothing."""
     draft = Draft(image)
     defaults.seed(draft)
-    outcomes = [outcome_of(item.name, partial(_alter, draft, item, defaults)) for item in request.topics]
+    outcomes = [outcome_of(item.name, partial(_alter, draft, item)) for item in request.topics]
     if any(
         is_throttle(name)
         for each in request.topics
@@ -94,14 +90,14 @@ def alter_topic_defaults(
     image: ClusterImage, request: AlterTopicDefaultsRequest, *, defaults: TopicDefaults = NO_DEFAULTS
 ) -> Decision[AlterTopicDefaultsResponse]:
     """Change the cluster's defaults. Nothing changes if a topic that takes them could not be given them."""
-    check_level(image, DEFAULTS_FEATURE_LEVEL, "a cluster-wide default")
     given = TOPIC_SETTINGS.validate(dict(request.set))
     if given.pop(RETAIN_FOR, ""):
         raise InvalidSettingError(
             f"{RETAIN_FOR} cannot be a default: a topic that the groups do not read would keep everything",
             advice=f"Set it on each topic, with `streamctl topic alter TOPIC --set {RETAIN_FOR}=GROUPS`.",
         )
-    given = known_defaults(image, given)
+    given = without_newer_defaults(image, given)
+    check_settings_known(image, given)
     wanted = _wanted(given, request.unset)
     check_tier_settings(image, TopicImage(b"", ""), given)
     draft = Draft(image)
@@ -123,10 +119,10 @@ def alter_topic_defaults(
 
 
 def _default_records(image: ClusterImage, wanted: Mapping[str, str | None]) -> Iterator[MetadataRecord]:
-    """Yield the defaults that change. One from a lower level keeps its reach until it is set again."""
-    defaults, may_cover = image.defaults, image.feature_level >= ERASURE_FEATURE_LEVEL
+    """Yield the defaults that change. An older release's keeps its reach until it is set again."""
+    defaults = image.defaults
     for name, value in wanted.items():
-        covers = may_cover and name == MAX_COMPACTION_LAG and value is not None
+        covers = name == MAX_COMPACTION_LAG and value is not None
         if (value, covers) != (defaults.cluster.get(name), name in defaults.covering_state):
             yield MetadataRecord(topic_default=SettingRecord(name=name, value=value, covers_state=covers))
 
@@ -174,13 +170,10 @@ def _wanted(given: Mapping[str, str], unset: Collection[str]) -> dict[str, str |
     return {**given, **{TOPIC_SETTINGS[name].name: None for name in sorted(unset)}}
 
 
-def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> TopicOutcome:
+def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     topic = find_topic(draft.image, item.name)
     given = without_newer_defaults(draft.image, TOPIC_SETTINGS.validate(dict(item.set)))
-    given = without_idle_tier_settings(draft.image, given, item.kafka_configs)
     wanted = _wanted(given, item.unset)
-    copied = defaults.copied(draft.image, internal=topic.internal)
-    wanted |= {name: copied[name] for name in item.unset if name in copied and name in topic.overrides}
     if topic.internal and wanted.get(CLEANUP_POLICY, COMPACT) != COMPACT:
         raise InternalTopicError(f"{topic.name} is an internal topic: its cleanup_policy must remain compact")
     changed = {name for name, value in wanted.items() if topic.overrides.get(name) != value}
@@ -199,10 +192,8 @@ def _alter(draft: Draft, item: AlterTopicSettings, defaults: TopicDefaults) -> T
     after = _with_overrides(topic, wanted)._replace(kafka_configs=configs | dict(item.kafka_configs))
     draft.write(
         *_consequences(topic, resolve(after, draft.image.defaults)),
-        *hold_records(draft.image, topic, hold_after_settings(topic, item)),
-        *kafka_config_records(
-            draft.image, topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted
-        ),
+        *hold_records(topic, hold_after_settings(topic, item)),
+        *kafka_config_records(topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted),
         *(
             MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
             for name, value in wanted.items()

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.image.defaults import BUILT_IN
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_coordinator.metadata.decision import Draft
 from streamkeep_proto.v1.metadata_pb2 import CoordinatorDefaultsRecord, MetadataRecord, SettingRecord
 
@@ -30,17 +29,11 @@ class TopicDefaults:
         values = {"min_insync_replicas": str(self.min_insync_replicas), "tier": "on" if is_tiered else "off"}
         return {name: value for name, value in values.items() if value != BUILT_IN[name]}
 
-    def copied(self, image: ClusterImage, *, internal: bool) -> dict[str, str]:
-        """Return the defaults that a topic needs as overrides, while the metadata cannot hold defaults."""
-        if image.feature_level >= DEFAULTS_FEATURE_LEVEL:
-            return {}
-        return {name: value for name, value in self.settings(image).items() if name != "tier" or not internal}
-
     def seed(self, draft: Draft) -> None:
         """Write these defaults unless the metadata has them. Do so before a topic's settings change."""
         image = draft.image
         settings = self.settings(image)
-        if image.feature_level >= DEFAULTS_FEATURE_LEVEL and settings != image.defaults.coordinator:
+        if settings != image.defaults.coordinator:
             records = [SettingRecord(name=name, value=value) for name, value in sorted(settings.items())]
             draft.write(MetadataRecord(coordinator_defaults=CoordinatorDefaultsRecord(settings=records)))
 

@@ -6,13 +6,10 @@ from copy import deepcopy
 
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError
 from streamkeep_common.holds import ends_hold
-from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import HOLD_FEATURE_LEVEL
-from streamkeep_common.topics import KEEP_EVERYTHING
+from streamkeep_common.image import TopicImage
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, MirrorChange
 from streamkeep_proto.v1.metadata_pb2 import (
     HOLD_RESTORE,
-    TOPIC_WRITABLE,
     DeletionHold,
     DeletionHoldRecord,
     HoldCause,
@@ -20,9 +17,9 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 
 
-def hold_records(image: ClusterImage, topic: TopicImage, hold: DeletionHold) -> list[MetadataRecord]:
+def hold_records(topic: TopicImage, hold: DeletionHold) -> list[MetadataRecord]:
     """Return the records that give the topic this hold, or none if it is empty."""
-    if image.feature_level < HOLD_FEATURE_LEVEL or hold == (topic.hold or DeletionHold()):
+    if hold == (topic.hold or DeletionHold()):
         return []
     if topic.internal:
         raise InternalTopicError(f"{topic.name} is an internal topic, whose deletion cannot be put on hold")
@@ -44,14 +41,7 @@ def hold_after_settings(topic: TopicImage, change: AlterTopicSettings) -> Deleti
 
 def hold_after_mirroring(topic: TopicImage, change: MirrorChange) -> DeletionHold:
     """Return the hold that a change of the topic's mirror state leaves. A failover keeps it."""
-    hold, before = topic.hold or DeletionHold(), topic.mirror
+    hold = topic.hold or DeletionHold()
     if change.HasField("held_retention"):
         return DeletionHold(cause=hold.cause or HOLD_RESTORE, retention=change.held_retention)
-    # This is all that `backup apply-retention --keep` of release 0.3.0 sends.
-    is_given_up = (
-        before is not None
-        and before.HasField("held_retention")
-        and before.state == change.state == TOPIC_WRITABLE
-        and KEEP_EVERYTHING.items() <= topic.overrides.items()
-    )
-    return DeletionHold() if is_given_up and hold.cause == HOLD_RESTORE else hold
+    return hold

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from streamkeep_common.balance import internal_replicas
 from streamkeep_common.errors import InvalidReplicationFactorError, UnavailableError
-from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.settings import COMPACT
 from streamkeep_common.topics import (
+    INTERNAL_TOPICS,
     OFFSETS_PARTITIONS,
     OFFSETS_TOPIC,
     TRANSACTIONS_PARTITIONS,
-    TRANSACTIONS_TOPIC,
 )
 from streamkeep_coordinator.metadata.create import create_topic
 from streamkeep_coordinator.metadata.decision import Decision, Draft
@@ -20,7 +20,6 @@ from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.placement.placement import candidates
 from streamkeep_coordinator.metadata.placement.plans import RackRepairTargets, reassign_partitions
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     NewTopic,
     ReassignPartitionsRequest,
@@ -28,7 +27,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     ReplicationFactorPlan,
 )
 
-_NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
 _SEGMENT_BYTES = MIB
 """The segment size of internal topics.
 
@@ -42,10 +40,8 @@ def create_internal_topic(
 ) -> Decision[None]:
     """Create an internal topic if it does not exist.
 
-    Raises UnsupportedFeatureError if the cluster's feature level is too low for that topic, and the retriable
-    UnavailableError if no broker can host it now.
+    Raises the retriable UnavailableError if no broker can host it now.
     """
-    check_level(image, INTERNAL_TOPIC_LEVELS[name], _NEEDED_BY[name])
     draft = Draft(image)
     if image.topic(name) is None:
         partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
@@ -63,14 +59,14 @@ def create_internal_topic(
 
 def hosting_brokers(image: ClusterImage) -> set[int]:
     """Return the leaders of the internal topics, which host all groups and transactions."""
-    topics = filter(None, map(image.topic, INTERNAL_TOPIC_LEVELS))
+    topics = filter(None, map(image.topic, INTERNAL_TOPICS))
     return {partition.leader for topic in topics for partition in topic.partitions}
 
 
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     """Return an internal topic that needs more replicas and can get them now, or None."""
     wanted = internal_replicas(candidates(image))
-    for name in INTERNAL_TOPIC_LEVELS:
+    for name in INTERNAL_TOPICS:
         topic = image.topic(name)
         if topic is not None and topic.internal and topic.replication_factor < wanted:
             return topic
@@ -82,7 +78,7 @@ def crowding_a_rack(image: ClusterImage) -> TopicImage | None:
 
     Internal topics take the first brokers that start, which are often all in one rack.
     """
-    for name in INTERNAL_TOPIC_LEVELS:
+    for name in INTERNAL_TOPICS:
         topic = image.topic(name)
         if topic is not None and topic.internal and any(RackRepairTargets(image, topic).partitions()):
             return topic

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from streamkeep_common.errors import InvalidSettingError
-from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import KIB
 from streamkeep_common.settings.kafka_names import BROKER_CONFIGS, MAX_LONG, TOPIC_CONFIGS, TopicConfig
 from streamkeep_coordinator.metadata.limits import MAX_TEXT
@@ -18,7 +18,6 @@ MAX_TOTAL_TEXT = 256 * KIB
 
 
 def kafka_config_records(
-    image: ClusterImage,
     topic: TopicImage,
     given: Mapping[str, str],
     *,
@@ -30,8 +29,6 @@ def kafka_config_records(
     `settings` names the settings that the same request sets or unsets. Their earlier texts no longer describe
     them, and are forgotten too. Raises InvalidSettingError.
     """
-    if image.feature_level < KAFKA_ADMIN_FEATURE_LEVEL:
-        return []
     changes = _changes(topic.kafka_configs, given, {*unset, *_names_of(settings, TOPIC_CONFIGS)}, "a topic")
     return [
         MetadataRecord(kafka_config=SettingRecord(topic_id=topic.topic_id, name=name, value=text))

@@ -18,8 +18,7 @@ from streamkeep_common.errors import (
     UnknownPartitionError,
     UnknownTopicError,
 )
-from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, GAP_HISTORY_FEATURE_LEVEL
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import (
     MIRROR_STATES,
@@ -35,7 +34,6 @@ from streamkeep_coordinator.metadata.holds import hold_after_mirroring, hold_rec
 from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
 from streamkeep_coordinator.metadata.partition_changes import Change, partition_change_records
 from streamkeep_coordinator.metadata.tier_pointers import cut_pointers
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import AlterMirrorsRequest, AlterMirrorsResponse, MirrorChange
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_DIVERGED,
@@ -82,13 +80,10 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
     truncates a mirror or makes it writable, the epoch also separates the records written before the change
     from those written after it.
     """
-    check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
     if len(request.change_id) not in {0, ID_BYTES}:
         raise InvalidRequestError(f"change_id has {len(request.change_id)} bytes, not {ID_BYTES}")
     topics = _find_topics(image, request.changes)
-    draft, response = _drafted(
-        image, request, topics, with_gaps=image.feature_level >= GAP_HISTORY_FEATURE_LEVEL
-    )
+    draft, response = _drafted(image, request, topics, with_gaps=True)
     if response.ByteSize() > MAX_ENTRY_BYTES:  # A failover matters more than exact counts.
         draft, response = _drafted(image, request, topics, with_gaps=False)
     if response.ByteSize() > MAX_ENTRY_BYTES:
@@ -108,7 +103,7 @@ def _drafted(
             continue
         mirror = _changed(topic, change)
         mirror.change_id = request.change_id
-        if change.HasField("held_retention") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+        if change.HasField("held_retention"):
             mirror.held_retention.CopyFrom(change.held_retention)
             mirror.DiscardUnknownFields()
         if with_gaps:
@@ -117,17 +112,14 @@ def _drafted(
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
         draft.write(*cut_pointers(topic, change.cuts))
-        draft.write(*hold_records(image, topic, hold_after_mirroring(topic, change)))
+        draft.write(*hold_records(topic, hold_after_mirroring(topic, change)))
     if any(each.state == TOPIC_MIRROR for each in mirrors):
         draft.write(*separate_producer_ids(image))
     return draft, AlterMirrorsResponse(mirrors=mirrors)
 
 
-def new_mirror(
-    image: ClusterImage, topic: TopicImage, partitions: int, change: MirrorChange
-) -> MetadataRecord:
+def new_mirror(topic: TopicImage, partitions: int, change: MirrorChange) -> MetadataRecord:
     """Return the metadata record that makes a topic being created a mirror of another cluster's topic."""
-    check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
     if change.state != TOPIC_MIRROR or change.promotions:
         raise InvalidRequestError(
             f"the mirror state of new topic {topic.name} must be 'mirror', without promotion offsets (the "
@@ -138,8 +130,7 @@ def new_mirror(
         topic_id=topic.topic_id, state=TOPIC_MIRROR, origin_id=change.origin_id or topic.topic_id
     )
     mirror = _next_record(topic.name, empty, change, [1] * partitions)
-    if image.feature_level >= GAP_HISTORY_FEATURE_LEVEL:
-        _add_gaps(mirror, topic, change, partitions)
+    _add_gaps(mirror, topic, change, partitions)
     return MetadataRecord(mirror=mirror)
 
 
@@ -147,9 +138,9 @@ def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
     """Return the metadata records that move this cluster's next producer id far from other clusters' ids.
 
     A producer that fails over to another cluster could otherwise share its id with a producer there. The list
-    is empty if the id has already been moved, or if the feature level is too low for mirroring.
+    is empty if the id has already been moved.
     """
-    if image.feature_level < MIRROR_FEATURE_LEVEL or image.next_producer_id >= OWN_PRODUCER_IDS.start:
+    if image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
     first = first_own_producer_id(image.cluster_id)
     return [MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=first))]

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from streamkeep_common.errors import InvalidRequestError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.image.features import PREDECESSORS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_PREDECESSORS
 from streamkeep_common.seams.bucket import is_object_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import SetPredecessorsRequest, SetPredecessorsResponse
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, PredecessorsRecord
 
@@ -17,7 +15,6 @@ def set_predecessors(
     image: ClusterImage, request: SetPredecessorsRequest
 ) -> Decision[SetPredecessorsResponse]:
     """Replace the cluster's list of predecessors."""
-    check_level(image, PREDECESSORS_FEATURE_LEVEL, "recording a cluster's predecessor")
     if len(request.predecessors) > MAX_PREDECESSORS:
         raise InvalidRequestError(f"a cluster may have at most {MAX_PREDECESSORS} predecessors")
     names = (name for each in request.predecessors for name in (each.folder, each.backup))

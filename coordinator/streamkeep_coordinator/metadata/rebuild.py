@@ -13,11 +13,12 @@ from dataclasses import dataclass, field
 
 from streamkeep_common.balance import INTERNAL_REPLICAS
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
-from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.inventory import Inventory, TierNote
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.topics import (
+    INTERNAL_TOPICS,
     KEEP_EVERYTHING,
     OFFSETS_PARTITIONS,
     OFFSETS_TOPIC,
@@ -66,7 +67,7 @@ class FoundTopic:
 
     @property
     def is_internal(self) -> bool:
-        return self.name in INTERNAL_TOPIC_LEVELS
+        return self.name in INTERNAL_TOPICS
 
     @property
     def partitions(self) -> int:

@@ -6,13 +6,11 @@ from collections.abc import Collection, Sequence
 
 from streamkeep_common.errors import InvalidRequestError, UnknownBrokerError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.image.features import MANUAL_SET_ASIDE_FEATURE_LEVEL, SET_ASIDE_FEATURE_LEVEL
 from streamkeep_common.image.set_aside import is_manual, is_minority, sets_aside
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.elections import NO_BROKERS
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_partitions_of
 from streamkeep_coordinator.metadata.limits import MAX_BROKERS
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import AlterSetAsideRequest, AlterSetAsideResponse
 from streamkeep_proto.v1.metadata_pb2 import BrokerRecord, MetadataRecord, SetAside, SetAsideSwitchRecord
 
@@ -50,9 +48,8 @@ def alter_set_aside(
 ) -> Decision[AlterSetAsideResponse]:
     """Take brokers back, set others aside, or switch that on or off. Switching it off takes all back.
 
-    Raises UnsupportedFeatureError, UnknownBrokerError or InvalidRequestError.
+    Raises UnknownBrokerError or InvalidRequestError.
     """
-    check_level(image, SET_ASIDE_FEATURE_LEVEL, "setting brokers aside")
     if len(request.take_back) + len(request.set_aside) > MAX_BROKERS:
         raise InvalidRequestError(f"the request names more than {MAX_BROKERS} brokers")
     if unknown := [each for each in (*request.take_back, *request.set_aside) if each not in image.brokers]:
@@ -86,7 +83,6 @@ def _set_aside_by_hand(
 ) -> list[int]:
     """Mark all brokers on the machines of those named, and return them."""
     image = draft.image
-    check_level(image, MANUAL_SET_ASIDE_FEATURE_LEVEL, "setting a broker aside by hand")
     if image.set_aside_disabled:
         raise InvalidRequestError(
             "setting brokers aside is switched off", advice="Run `streamctl cluster set-aside on` first."

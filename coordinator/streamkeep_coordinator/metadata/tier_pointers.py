@@ -19,7 +19,6 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
 from streamkeep_common.settings import COMPACT
 from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.names import is_marker_name, parse_manifest_name
@@ -86,7 +85,9 @@ def check_leader(found: Found, broker_id: int, leader_epoch: int) -> None:
 def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int) -> TierRecord:
     known, folder = found.topic.tiers.get(change.partition), _check_may_change(image, found, change)
     before = known or TierRecord(is_backup_only=_compacts(found.topic))
-    is_exact = before.has_exact_start or _sets_exact_start(image, before, change)
+    # Such a change may forget objects for whose sake a replica has removed its segments.
+    may_forget = (change.adopts or change.forgets) and not before.is_backup_only
+    is_exact = before.has_exact_start or may_forget
     if change.forgets:
         pointer = _forgotten(found.name, before, change, folder)
         pointer.has_exact_start = is_exact
@@ -103,15 +104,9 @@ def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int)
             raise InvalidRequestError(f"{found.name} must stay on disk up to offset {change.released_offset}")
         pointer.released_offset = change.released_offset
         pointer.ClearField("released_timestamp_ms")
-        if change.HasField("released_timestamp_ms") and image.feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+        if change.HasField("released_timestamp_ms"):
             pointer.released_timestamp_ms = change.released_timestamp_ms
     return pointer
-
-
-def _sets_exact_start(image: ClusterImage, before: TierRecord, change: TierChange) -> bool:
-    """Return whether the change may forget objects for whose sake a replica has removed its segments."""
-    may_forget = (change.adopts or change.forgets) and not before.is_backup_only
-    return may_forget and image.feature_level >= HOLD_FEATURE_LEVEL
 
 
 def _check_may_change(image: ClusterImage, found: Found, change: TierChange) -> str:

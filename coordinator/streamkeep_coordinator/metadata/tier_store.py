@@ -6,14 +6,11 @@ from collections.abc import Iterator, Mapping
 
 from streamkeep_common.bucket_urls import checked_bucket_url
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError, InvalidSettingError
-from streamkeep_common.image import TIER_FEATURE_LEVEL, ClusterImage, TopicImage
-from streamkeep_common.image.features import BACKUP_HEALTH_FEATURE_LEVEL, BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.settings.topic import TIER_SETTINGS
 from streamkeep_common.tier.names import is_token, topic_folder_name
 from streamkeep_common.tier.recovery import CHOOSE, HELD, choose, is_held
 from streamkeep_coordinator.metadata.decision import Decision, Draft
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     EnableTierRequest,
     EnableTierResponse,
@@ -49,7 +46,6 @@ def enable_tier(
 
     `now_ms` is needed only for a request that has a backup interval.
     """
-    check_level(image, TIER_FEATURE_LEVEL, "tiered storage")
     store = TierStoreRecord(delete_delay_ms=DEFAULT_DELETE_DELAY_MS)
     if image.tier_store is not None:
         store.CopyFrom(image.tier_store)
@@ -64,7 +60,6 @@ def enable_tier(
             )
         store.delete_delay_ms = request.delete_delay_ms
     if request.HasField("backup_interval_ms"):
-        check_level(image, BACKUP_HEALTH_FEATURE_LEVEL, "a backup interval")
         _expect_backups(store, request.backup_interval_ms, now_ms)
     draft = Draft(image)
     if store != image.tier_store:
@@ -104,7 +99,6 @@ def _name_bucket(image: ClusterImage, store: TierStoreRecord, request: EnableTie
 
 
 def _choose(image: ClusterImage, store: TierStoreRecord, request: EnableTierRequest) -> None:
-    check_level(image, BUCKET_RECOVERY_FEATURE_LEVEL, "replacing, adopting or ignoring a bucket")
     if request.choice not in (BUCKET_ADOPTED, BUCKET_IGNORED, BUCKET_LOST):
         raise InvalidRequestError(f"{request.choice} is not a choice about a bucket")
     if request.choice != BUCKET_ADOPTED and not is_token(request.folder_token):
@@ -151,7 +145,7 @@ def lease_backup(
         store.leases.add(lease_id=request.lease_id, expires_at_ms=expires_at_ms)
     elif request.is_complete:
         store.last_backup_ms = now_ms
-    if request.outcome and not request.duration_ms and image.feature_level >= BACKUP_HEALTH_FEATURE_LEVEL:
+    if request.outcome and not request.duration_ms:
         _note_outcome(store, request.outcome, now_ms)
     return Decision((MetadataRecord(tier_store=store),), LeaseBackupResponse(expires_at_ms=expires_at_ms))
 
@@ -173,22 +167,8 @@ def changeable_store(image: ClusterImage) -> TierStoreRecord:
     return store
 
 
-def without_idle_tier_settings(
-    image: ClusterImage, settings: Mapping[str, str], kafka_configs: Mapping[str, str]
-) -> dict[str, str]:
-    """Leave out the tier settings that a Kafka client gives below their feature level, unless `tier=on`.
-
-    Provisioning tools set them on every topic. Only their text is stored then, as for other idle configs.
-    """
-    if image.feature_level >= TIER_FEATURE_LEVEL or not kafka_configs or settings.get("tier") == "on":
-        return dict(settings)
-    return {name: value for name, value in settings.items() if name not in TIER_SETTINGS}
-
-
 def check_tier_settings(image: ClusterImage, topic: TopicImage, settings: Mapping[str, str]) -> None:
     """Raise an error unless the topic may be given these settings."""
-    for name in sorted(TIER_SETTINGS.intersection(settings)):
-        check_level(image, TIER_FEATURE_LEVEL, f"setting {name}")
     if settings.get("tier") != "on":
         return
     if topic.internal:

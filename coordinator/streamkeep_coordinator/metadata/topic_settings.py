@@ -6,16 +6,13 @@ from collections.abc import Mapping
 
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import (
-    COMPACTION_FEATURE_LEVEL,
-    KAFKA_ADMIN_FEATURE_LEVEL,
     ClusterImage,
     TopicImage,
 )
 from streamkeep_common.image.defaults import BUILT_IN, lookup, taken_by
-from streamkeep_common.image.features import TIER_FEATURE_LEVEL
 from streamkeep_common.image.model import Defaults
-from streamkeep_common.settings import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, Origin, described
-from streamkeep_common.settings.topic import NO_CLEANUP, RETAIN_FOR, TOPIC_ROWS
+from streamkeep_common.settings import TOPIC_SETTINGS, Origin, described
+from streamkeep_common.settings.topic import RETAIN_FOR, TOPIC_ROWS
 from streamkeep_common.topics import is_internal
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import TopicSetting
@@ -26,15 +23,9 @@ UNCLEAN_LEADER_ELECTION = "unclean_leader_election"
 DURABILITY = "durability"
 CLEANUP_POLICY = "cleanup_policy"
 MAX_COMPACTION_LAG = "max_compaction_lag_ms"
-SHARE_DEAD_LETTERS = "share_dead_letters"
 
-_NEWER_SETTINGS = {
-    row.name: row.feature_level for row in TOPIC_ROWS if row.feature_level > TIER_FEATURE_LEVEL
-}
-"""The levels of the settings that came after those of compaction and tiered storage.
-
-Below its level, such a setting may be given its default value. The earlier ones are refused with any value.
-"""
+_NEWER_SETTINGS = {row.name: row.feature_level for row in TOPIC_ROWS if row.feature_level}
+"""The levels of the settings that not every supported release knows."""
 
 
 def min_insync_replicas(topic: TopicImage) -> int:
@@ -55,14 +46,8 @@ def is_flushed(topic: TopicImage) -> bool:
 def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> None:
     """Raise UnsupportedFeatureError if settings are used before the feature level allows them.
 
-    An older broker might ignore them, and delete by age the records that should be kept.
+    A server that does not know a setting cannot load a topic that has it.
     """
-    if COMPACT in settings.get(CLEANUP_POLICY, ""):
-        check_level(image, COMPACTION_FEATURE_LEVEL, f"{CLEANUP_POLICY}={settings[CLEANUP_POLICY]}")
-    if settings.get(CLEANUP_POLICY) == NO_CLEANUP:
-        check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, f"{CLEANUP_POLICY}={NO_CLEANUP}")
-    for name in sorted(COMPACTION_SETTINGS.intersection(settings)):
-        check_level(image, COMPACTION_FEATURE_LEVEL, f"setting {name}")
     for name in sorted(_NEWER_SETTINGS.keys() & settings):
         check_level(image, _NEWER_SETTINGS[name], f"setting {name}")
 
@@ -85,15 +70,6 @@ def without_newer_defaults(image: ClusterImage, settings: Mapping[str, str]) -> 
         for name, value in settings.items()
         if image.feature_level >= _NEWER_SETTINGS.get(name, 0) or value != BUILT_IN[name]
     }
-
-
-def known_defaults(image: ClusterImage, settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the cluster-wide defaults to store. Raises UnsupportedFeatureError as for a topic's settings."""
-    # Every release has accepted a default for share_dead_letters below its level, so programs may set one.
-    exempt = {name: value for name, value in settings.items() if name == SHARE_DEAD_LETTERS}
-    others = without_newer_defaults(image, {name: settings[name] for name in settings if name not in exempt})
-    check_settings_known(image, others)
-    return dict(sorted((others | exempt).items()))
 
 
 def _value(topic: TopicImage, name: str) -> str:

@@ -14,7 +14,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from streamkeep_common.errors import InvalidQuorumChangeError
-from streamkeep_common.image import LISTENERS_FEATURE_LEVEL
 from streamkeep_coordinator.raft import MemberProgress, ProgressState, RaftStatus
 from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import RaftHello
@@ -101,7 +100,7 @@ def _updated_member(member: QuorumMember, view: View) -> QuorumMember:
         voter=member.voter,
         min_feature_level=reported.min_feature_level,
         max_feature_level=reported.max_feature_level,
-        listeners=reported.listeners if view.feature_level >= LISTENERS_FEATURE_LEVEL else (),
+        listeners=reported.listeners,
     )
 
 

@@ -203,7 +203,6 @@ class SessionService:
             broker_epoch=done.answer,
             incarnation_id=register.incarnation_id,
             registered_index=done.index,
-            listeners=register.listeners,
         )
 
     async def _commit(self, session_manager: SessionManager, register: RegisterBroker) -> Committed[int]:

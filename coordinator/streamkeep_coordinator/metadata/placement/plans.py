@@ -27,7 +27,6 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage, PartitionImage, TopicImage
-from streamkeep_common.image.features import MOVE_RATE_FEATURE_LEVEL
 from streamkeep_common.image.throttles import throttled_topics
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST, MAX_REPLICATION_FACTOR
 from streamkeep_coordinator.metadata.decision import Decision, Draft
@@ -47,7 +46,6 @@ from streamkeep_coordinator.metadata.placement.reassign import (
     check_idle,
 )
 from streamkeep_coordinator.metadata.topic_settings import min_insync_replicas
-from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     CancelPlan,
     EmptyBrokerPlan,
@@ -93,8 +91,6 @@ def _outcomes(
 ) -> Iterator[ReassignmentOutcome]:
     match request.WhichOneof("plan"):
         case "explicit":
-            if request.explicit.rate_bytes:
-                check_level(image, MOVE_RATE_FEATURE_LEVEL, "a rate limit for moves")
             return _carry_out(
                 draft, image, ExplicitTargets(image, request.explicit), _own_rate(request.explicit)
             )

@@ -285,11 +285,6 @@ def test_a_default_that_a_topic_could_not_be_given_is_refused(change, error):
         site.defaults(**change)
 
 
-def test_defaults_need_their_feature_level():
-    with pytest.raises(errors.UnsupportedFeatureError):
-        Site(DEFAULTS_FEATURE_LEVEL - 1).defaults(set={"retention_ms": "1d"})
-
-
 LAG = "max_compaction_lag_ms"
 CHANGELOG = internal_topic("app", "sum", "state")
 
@@ -314,9 +309,8 @@ def test_a_default_compaction_lag_covers_changelogs_and_names_them_as_a_risk():
 
 
 def test_a_compaction_lag_from_a_lower_feature_level_keeps_its_reach_until_it_is_set_again():
-    site = with_tables(ERASURE_FEATURE_LEVEL - 1)
-    assert not site.defaults(set={LAG: "1s"}).risks
-    site.write(MetadataRecord(feature_level=FeatureLevelRecord(level=ERASURE_FEATURE_LEVEL)))
+    site = with_tables()
+    site.write(MetadataRecord(topic_default={"name": LAG, "value": "1000"}))  # as it was stored then
     site.defaults(set={"segment_ms": "1h"})
     assert [site.told(each, LAG)[0] for each in ("table", CHANGELOG)] == ["1000", "-1"]
     assert [list(each.topics) for each in site.defaults(set={LAG: "1s"}).risks] == [[CHANGELOG]]

@@ -50,12 +50,6 @@ def test_gaps_are_forgotten_when_an_older_client_makes_the_topic_follow_another_
     assert gaps_and_doubt(alter(alter(promote(image), "t", TOPIC_FROZEN), "t")) == ([], True)
 
 
-def test_nothing_is_stored_below_the_feature_level():
-    image = mirror_with(GAPS, GAP_HISTORY_FEATURE_LEVEL - 1)
-    for each in (image, alter(image, "t", source_gaps=history(GAPS))):
-        assert not each.topic("t").mirror.HasField("source_gaps")
-
-
 def test_a_failover_that_has_no_room_for_the_history_goes_without(monkeypatch):
     image = mirror_with(GAPS[:8])
     monkeypatch.setattr(mirrors, "MAX_ENTRY_BYTES", promote(image).topic("t").mirror.ByteSize() - 1)

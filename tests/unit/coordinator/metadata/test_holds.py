@@ -2,11 +2,9 @@
 
 import pytest
 
-from streamctl.commands.topic.applying import needed_changes
-from streamctl.commands.topic.changes import NewTopic
 from streamkeep.backup.plans import held_limits
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError
-from streamkeep_common.holds import hold_of, settings_in_force
+from streamkeep_common.holds import settings_in_force
 from streamkeep_common.image.features import HOLD_FEATURE_LEVEL
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_coordinator.metadata.health import HealthCounter
@@ -70,20 +68,6 @@ def test_a_recovery_holds_all_but_internal_state_and_keeps_the_limits_of_a_resto
     causes = {each.name: each.hold.cause for each in site.image.topics.values() if each.hold}
     assert causes == {"t": HOLD_RECOVERY, "table": HOLD_RECOVERY}
     assert site.image.topic("t").hold.retention.retention_ms == 1000
-
-
-def test_an_earlier_client_can_give_up_the_retention_of_a_restore():
-    site = restored()
-    site.become("t", TOPIC_WRITABLE)
-    assert not hold_of(site.info("t")).cause
-
-
-def test_below_its_level_no_hold_is_written_and_a_topics_file_leaves_the_overrides_alone():
-    site = restored(HOLD_FEATURE_LEVEL - 1)
-    site.alter("t", deletion_hold={"cause": HOLD_RECOVERY})
-    assert site.image.topic("t").hold is None and hold_of(site.info("t")).cause == HOLD_RESTORE
-    wanted = NewTopic(None, None, {"retention_ms": "1h", "segment_ms": "1h"})
-    assert needed_changes(site.info("t"), wanted).settings == {"segment_ms": "1h"}
 
 
 def test_an_invalid_hold_is_refused():

@@ -9,13 +9,11 @@ import pytest
 
 from streamkeep_common.errors import (
     InternalTopicError,
-    TopicExistsError,
     UnavailableError,
-    UnsupportedFeatureError,
     from_proto,
 )
 from streamkeep_common.image import ClusterImage, apply
-from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
@@ -24,7 +22,6 @@ from streamkeep_coordinator.metadata.internal_topics import (
     create_internal_topic,
     lacking_replicas,
 )
-from streamkeep_coordinator.metadata.upgrade import upgrade_features
 from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsRequest,
     AlterTopicSettings,
@@ -33,7 +30,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     DeleteTopicsRequest,
     NewTopic,
     PartitionCount,
-    UpgradeFeaturesRequest,
 )
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerFencedRecord,
@@ -92,11 +88,6 @@ def test_it_is_made_once() -> None:
     assert with_offsets_topic(image) is image
 
 
-def test_below_its_feature_level_a_refusal_names_the_command_that_raises_it() -> None:
-    with pytest.raises(UnsupportedFeatureError, match=r"a consumer group .*`streamctl cluster upgrade`"):
-        with_offsets_topic(cluster(1, level=3))
-
-
 def test_clients_can_neither_make_delete_nor_grow_it_nor_have_it_forget_by_age() -> None:
     image = cluster(1)
     errors = [create(image, OFFSETS_TOPIC).answer.outcomes[0].error]
@@ -111,25 +102,6 @@ def test_clients_can_neither_make_delete_nor_grow_it_nor_have_it_forget_by_age()
         request = AlterTopicSettingsRequest(topics=[AlterTopicSettings(name=OFFSETS_TOPIC, **change)])
         errors.append(alter_topic_settings(image, request).answer.outcomes[0].error)
     assert [type(from_proto(error)) for error in errors] == [InternalTopicError] * 6
-
-
-@pytest.mark.parametrize(("name", "level"), [(OFFSETS_TOPIC, 3), (TRANSACTIONS_TOPIC, 4)])
-def test_an_upgrade_waits_until_a_users_own_topic_has_given_the_name_back(name: str, level: int) -> None:
-    image = cluster(1, level=level)
-    image = carry_out(image, create(image, name))
-    topic = image.topic(name)
-    assert topic is not None and not topic.internal, "at that level it is a name like any other"
-    with pytest.raises(TopicExistsError, match=name):
-        upgrade_features(image, UpgradeFeaturesRequest())
-    image = carry_out(image, delete_topics(image, DeleteTopicsRequest(names=[name]), now_ms=1))
-    assert upgrade_features(image, UpgradeFeaturesRequest()).answer.level == 5
-
-
-def test_transactions_below_their_level_name_the_command_that_helps() -> None:
-    with pytest.raises(UnsupportedFeatureError, match=r"needs feature level 5.*cluster upgrade"):
-        create_internal_topic(
-            cluster(1), name=TRANSACTIONS_TOPIC, chosen_id=b"i" * 16, defaults=TopicDefaults()
-        )
 
 
 def test_without_a_live_broker_the_caller_is_told_to_retry() -> None:

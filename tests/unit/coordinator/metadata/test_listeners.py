@@ -1,15 +1,14 @@
-"""Further listeners of brokers, which older processes would not understand."""
+"""Further listeners of brokers."""
 
 from __future__ import annotations
 
 import pytest
 
 from streamkeep_common.errors import InvalidRequestError
-from streamkeep_common.image import LISTENERS_FEATURE_LEVEL, ClusterImage, apply
-from streamkeep_coordinator.metadata.registration import MAX_LISTENERS, list_listeners, register_broker
+from streamkeep_common.image import MIN_FEATURE_LEVEL, ClusterImage, apply
+from streamkeep_coordinator.metadata.registration import MAX_LISTENERS, register_broker
 from streamkeep_proto.v1.coordinator_pb2 import RegisterBroker
 from streamkeep_proto.v1.metadata_pb2 import (
-    FeatureLevelRecord,
     ListenerAddress,
     MetadataRecord,
 )
@@ -24,7 +23,7 @@ def registration(*listeners: ListenerAddress) -> RegisterBroker:
         address="broker-1:7201",
         directory_ids=[b"d" * 16],
         min_feature_level=1,
-        max_feature_level=LISTENERS_FEATURE_LEVEL,
+        max_feature_level=MIN_FEATURE_LEVEL,
         listeners=listeners,
     )
 
@@ -33,17 +32,10 @@ def committed(image: ClusterImage, records: tuple[MetadataRecord, ...]) -> Clust
     return apply(image, records, index=image.index + 1)[0]
 
 
-def test_they_are_listed_once_the_feature_level_knows_them() -> None:
-    image = ClusterImage(feature_level=LISTENERS_FEATURE_LEVEL - 1)
+def test_they_are_listed_in_the_registration() -> None:
+    image = ClusterImage(feature_level=MIN_FEATURE_LEVEL)
     image = committed(image, register_broker(image, registration(OUTSIDE)).records)
-    assert not image.brokers[1].registration.listeners
-    assert not list_listeners(image, broker_id=1, broker_epoch=1, listeners=[OUTSIDE]).records
-    raised = MetadataRecord(feature_level=FeatureLevelRecord(level=LISTENERS_FEATURE_LEVEL))
-    image = committed(image, (raised,))
-    image = committed(image, list_listeners(image, broker_id=1, broker_epoch=1, listeners=[OUTSIDE]).records)
     assert list(image.brokers[1].registration.listeners) == [OUTSIDE]
-    assert image.brokers[1].broker_epoch == 1
-    assert not list_listeners(image, broker_id=1, broker_epoch=1, listeners=[OUTSIDE]).records
 
 
 @pytest.mark.parametrize(
@@ -57,4 +49,4 @@ def test_they_are_listed_once_the_feature_level_knows_them() -> None:
 )
 def test_listeners_without_form_are_refused(listeners: list[ListenerAddress]) -> None:
     with pytest.raises(InvalidRequestError, match="listener"):
-        register_broker(ClusterImage(feature_level=LISTENERS_FEATURE_LEVEL), registration(*listeners))
+        register_broker(ClusterImage(feature_level=MIN_FEATURE_LEVEL), registration(*listeners))

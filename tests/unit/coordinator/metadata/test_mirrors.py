@@ -8,7 +8,6 @@ from streamkeep_common.errors import (
     StaleMirrorVersionError,
     UnknownPartitionError,
     UnknownTopicError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, SnapshotBuilder, difference, to_records
 from streamkeep_common.topics import OFFSETS_TOPIC
@@ -20,7 +19,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     MirrorChange,
     NewTopic,
 )
-from streamkeep_proto.v1.errors_pb2 import INVALID_REQUEST, UNSUPPORTED_FEATURE
+from streamkeep_proto.v1.errors_pb2 import INVALID_REQUEST
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_DIVERGED,
     CUT_RESTART,
@@ -155,13 +154,6 @@ def test_a_snapshot_holds_the_mirror_state(image):
     assert difference(image, restored).changed_partitions == after.topic("mirror").partitions
 
 
-def test_nothing_is_stored_below_the_feature_level_or_for_an_invalid_new_mirror(image):
-    old = cluster(1, MIRROR_FEATURE_LEVEL - 1)
-    old = carry_out(old, create(old, "plain"))
-    with pytest.raises(UnsupportedFeatureError, match="cluster upgrade"):
-        alter(old, "plain", TOPIC_FROZEN)
-    for decision, code in (
-        (create(old, "new", state=TOPIC_MIRROR, link="link"), UNSUPPORTED_FEATURE),
-        (create(image, "new", state=TOPIC_FROZEN, link="link"), INVALID_REQUEST),
-    ):
-        assert (decision.records, decision.answer.outcomes[0].error.code) == ((), code)
+def test_nothing_is_stored_for_an_invalid_new_mirror(image):
+    decision = create(image, "new", state=TOPIC_FROZEN, link="link")
+    assert (decision.records, decision.answer.outcomes[0].error.code) == ((), INVALID_REQUEST)

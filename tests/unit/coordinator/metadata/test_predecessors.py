@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamkeep_common.errors import InvalidRequestError, UnsupportedFeatureError
+from streamkeep_common.errors import InvalidRequestError
 from streamkeep_common.image.features import PREDECESSORS_FEATURE_LEVEL
 from streamkeep_common.image.records import to_records
 from streamkeep_coordinator.metadata.predecessors import set_predecessors
@@ -19,12 +19,6 @@ def test_predecessors_are_written_once_and_are_in_a_snapshot():
     assert not set_predecessors(image, request).records
     (record,) = (each.predecessors for each in to_records(image) if each.HasField("predecessors"))
     assert record.predecessors == request.predecessors
-
-
-def test_predecessors_wait_for_their_feature_level():
-    image = cluster(1, PREDECESSORS_FEATURE_LEVEL - 1)
-    with pytest.raises(UnsupportedFeatureError):
-        set_predecessors(image, SetPredecessorsRequest(predecessors=[LOST]))
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep_common.errors import UnsupportedFeatureError
-from streamkeep_common.image.features import FEATURE_LEVELS, MIN_FEATURE_LEVEL
+from streamkeep_common.image.features import FEATURE_LEVELS, MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
 from streamkeep_common.settings.topic import TOPIC_ROWS
 from streamkeep_coordinator.metadata import topic_settings
 from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
@@ -32,7 +32,7 @@ def other_value(row):
 
 @pytest.mark.parametrize("row", TOPIC_ROWS, ids=lambda row: row.name)
 def test_a_setting_has_a_level_that_only_servers_which_know_it_support(row):
-    assert row.feature_level in FEATURE_LEVELS, "add the level to image/features.py"
+    assert row.feature_level in (0, *FEATURE_LEVELS), "add the level to image/features.py"
     if f"topic setting {row.name}" in RELEASED_NAMES:
         assert row.feature_level <= LAST_FEATURE_LEVEL
     else:
@@ -57,12 +57,9 @@ def set_defaults(site, **settings):
 
 
 def test_a_new_setting_cannot_become_a_default_below_its_level():
-    with patch.dict(topic_settings._NEWER_SETTINGS, timestamp_type=20):
-        with pytest.raises(UnsupportedFeatureError, match="setting timestamp_type needs feature level 20,"):
-            set_defaults(Site(19), timestamp_type="append")
-        assert not set_defaults(Site(19), timestamp_type="create")
-        assert set_defaults(Site(20), timestamp_type="append") == {"timestamp_type": "append"}
-
-
-def test_a_default_for_share_dead_letters_is_still_accepted_below_its_level():
-    assert set_defaults(Site(19), share_dead_letters="on") == {"share_dead_letters": "on"}
+    with patch.dict(topic_settings._NEWER_SETTINGS, timestamp_type=MAX_FEATURE_LEVEL + 1):
+        with pytest.raises(UnsupportedFeatureError, match="setting timestamp_type needs feature level"):
+            set_defaults(Site(MAX_FEATURE_LEVEL), timestamp_type="append")
+        assert not set_defaults(Site(MAX_FEATURE_LEVEL), timestamp_type="create")
+    with patch.dict(topic_settings._NEWER_SETTINGS, timestamp_type=MAX_FEATURE_LEVEL):
+        assert set_defaults(Site(MAX_FEATURE_LEVEL), timestamp_type="append") == {"timestamp_type": "append"}

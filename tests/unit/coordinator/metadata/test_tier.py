@@ -93,18 +93,7 @@ def test_a_snapshot_keeps_the_bucket_and_the_pointers(image):
     assert builder.finish(image.index) == image
 
 
-def test_a_topic_is_tiered_only_with_a_bucket_and_the_feature_level():
-    old, new = cluster(1, TIER_FEATURE_LEVEL - 1), cluster(1, TIER_FEATURE_LEVEL)
-    with pytest.raises(errors.UnsupportedFeatureError):
-        enable_tier(old, EnableTierRequest(url=URL))
-    codes = [create(each, settings={"tier": "on"}).answer.outcomes[0].error.code for each in (old, new)]
-    assert codes == [errors_pb2.UNSUPPORTED_FEATURE, errors_pb2.INVALID_SETTING]
+def test_a_topic_is_tiered_only_with_a_bucket():
+    new = cluster(1, TIER_FEATURE_LEVEL)
+    assert create(new, settings={"tier": "on"}).answer.outcomes[0].error.code == errors_pb2.INVALID_SETTING
     assert not carry_out(new, create(new, defaults=TopicDefaults(is_tiered=True))).topic("t").is_tiered
-
-
-def test_a_kafka_client_may_set_local_retention_below_the_feature_level():
-    image, configs = cluster(1, TIER_FEATURE_LEVEL - 1), {"local.retention.ms": "5"}
-    topic = carry_out(
-        image, create(image, settings={"local_retention_ms": "5"}, kafka_configs=configs)
-    ).topic("t")
-    assert (topic.settings, topic.kafka_configs) == ({}, configs)
