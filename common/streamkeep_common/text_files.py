@@ -1,6 +1,6 @@
 """Decodes text files, whichever editor saved them. This module performs no I/O.
 
-A file may be UTF-8, with or without a byte order mark, or UTF-16 as Windows programs write it.
+A file is UTF-8, unless its byte order mark says UTF-16, as those of Windows programs do.
 """
 
 from __future__ import annotations
@@ -24,8 +24,6 @@ def is_part_of_mark(data: bytes) -> bool:
 def text_of(data: bytes) -> str:
     """Decode a settings file without its byte order mark. Raises ValueError naming the invalid line."""
     mark, encoding = mark_of(data)
-    if not mark and b"\0" in data[:2]:  # settings files start with an ASCII character, so a NUL means UTF-16
-        encoding = "UTF-16-BE" if data[0] == 0 else "UTF-16-LE"
     body = data[len(mark) :]
     try:
         return body.decode(encoding)

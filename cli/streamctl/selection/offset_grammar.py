@@ -83,6 +83,15 @@ def parse_offsets(text: str, *, now_ms: int) -> OffsetRange:
     return _range(_position(first or "start", now_ms), _position(last or "end", now_ms), text)
 
 
+def parse_position(text: str, *, now_ms: int) -> Position:
+    """Parse one position, where a range has no meaning. Raises OffsetSyntaxError."""
+    _refuse_time_of_day(text)
+    wanted = parse_offsets(text, now_ms=now_ms)
+    if wanted.stop is not None:
+        raise OffsetSyntaxError(f"'{text}' is a range: give one offset or time")
+    return wanted.start
+
+
 def parse_span(start: str, until: str | None, *, now_ms: int) -> OffsetRange:
     """Parse a start position and an optional --until position into a range. Raises OffsetSyntaxError.
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from typing import TypeAlias
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from streamkeep_common.settings.moments import TimeError, parse_time, parse_time_of_day
 
 TimeFormats: TypeAlias = str | dict[str, str] | None
 """A `time_format` setting: one unit or `strptime` format for all fields, or one for each field by name."""
@@ -38,37 +39,7 @@ _MAX_LENGTH = 200
 _MAX_DROPPED_ZEROS = 2
 _NUMBER = re.compile(r"-?\d+(\.\d+)?([eE][-+]?\d{1,2})?", re.ASCII)
 _COMPACT_TIME = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])([01]\d|2[0-3])([0-5]\d){1,2}")
-_ZONE_OFFSETS = {
-    **dict.fromkeys(("Z", "UTC", "GMT", "WET"), "+00"),
-    **dict.fromkeys(("CET", "WEST"), "+01"),
-    **dict.fromkeys(("CEST", "EET", "SAST"), "+02"),
-    **{"EEST": "+03", "HKT": "+08", "AWST": "+08", "JST": "+09", "AEST": "+10", "AEDT": "+11"},
-    **{"NZST": "+12", "NZDT": "+13", "EDT": "-04", "EST": "-05", "MDT": "-06", "MST": "-07", "PDT": "-07"},
-}
-"""The UTC offsets of unambiguous zone abbreviations. CST, IST, BST and PST each have several meanings."""
-_CLOCK = (
-    r"(?P<hour>\d\d|\d(?=:))(?::?(?P<minute>[0-5]\d)(?::?(?P<second>[0-5]\d|60)(?:[.,](?P<fraction>\d+))?)?)?"
-    r"(?: ?(?P<half>[AP])M)?"
-    rf" ?(?P<offset>{'|'.join(_ZONE_OFFSETS)}|[-+]\d\d(?::?[0-5]\d){{0,2}})?"
-)
-_TIME_OF_DAY = re.compile(rf"(?=\d\d?:|\d{{6}}){_CLOCK}", re.ASCII | re.IGNORECASE)
-_ISO = re.compile(
-    r"(?P<date>\d{4}-\d\d-\d\d|\d{8}|\d{4}-?W\d\d(?:-?\d)?)"
-    rf"(?:[T _]{_CLOCK}(?:[ \[](?P<zone>UTC|[A-Z]+(?:/[\w+-]+)+)\]?)?)?",
-    re.ASCII | re.IGNORECASE,
-)
-_DATE_WITH_OFFSET = re.compile(r"^(\d{4}-\d\d-\d\d)(Z|[-+]\d\d:\d\d)$", re.ASCII)
-"""A date with a UTC offset, as XML Schema writes it."""
-_COMMON_ISO = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:[0-5]\d)?)?", re.ASCII)
-"""Matches the common ISO 8601 forms, which are parsed with the fast `fromisoformat`.
-
-Other text is not passed to that function, because it mistakes arbitrary digits for a date.
-"""
 _OUT_OF_RANGE = "is outside the years 1 to 9999"
-
-
-class TimeError(ValueError):
-    """Raised when a value is not a time or is ambiguous."""
 
 
 def read_time(value: object, time_format: str | None = None) -> datetime:
@@ -108,9 +79,7 @@ def read_date(value: object, time_format: str | None = None) -> date:
 
 def read_time_of_day(text: str, *, keeps_offset: bool = False) -> time:
     """Parse a time of day without a date. It is converted to UTC unless `keeps_offset` is set."""
-    if not (found := _TIME_OF_DAY.fullmatch(text.strip())):
-        raise TimeError("is not a time of day such as 14:30:00")
-    moment = _on_day(EPOCH.date(), found)
+    moment = parse_time_of_day(text.strip(), EPOCH.date())
     return moment.timetz() if keeps_offset else _in_utc(moment).time()
 
 
@@ -174,9 +143,6 @@ def _strptime(text: str, pattern: str) -> datetime | None:
 
 
 def _read(text: str, time_format: str | None) -> datetime:
-    if _COMMON_ISO.fullmatch(text) and "%" not in (time_format or ""):
-        with suppress(ValueError):
-            return datetime.fromisoformat(text)
     is_number = _NUMBER.fullmatch(text) is not None
     if time_format in _NANOSECONDS_IN:
         return _since_epoch(text, time_format) if is_number else _read_iso(text)
@@ -184,9 +150,9 @@ def _read(text: str, time_format: str | None) -> datetime:
         return _read_number(text) if is_number else _read_iso(text)
     if moment := read_formatted(text, time_format):
         return moment
-    if is_number or not _ISO.fullmatch(text):
+    if is_number or not (moment := parse_time(text)):
         raise TimeError(f"does not match time_format {time_format!r}")
-    return _read_iso(text)
+    return moment
 
 
 def _read_number(text: str) -> datetime:
@@ -217,58 +183,12 @@ def _since_epoch(number: str, unit: str) -> datetime:
 
 
 def _read_iso(text: str) -> datetime:
-    if not (found := _ISO.fullmatch(_DATE_WITH_OFFSET.sub(r"\1T00:00\2", text))):
+    if not (moment := parse_time(text)):
         raise TimeError(
             "is not an ISO 8601 time or a number since 1970; "
             'set time_format to its format, such as "%d/%m/%Y %H:%M"'
         )
-    try:
-        day = date.fromisoformat(found["date"])
-    except ValueError:
-        raise TimeError("is not a valid calendar date") from None
-    moment = _on_day(day, found)
-    return _in_zone(moment, found["zone"]) if found["zone"] and not moment.tzinfo else moment
-
-
-def _on_day(day: date, clock: re.Match[str]) -> datetime:
-    """Combine a date with the time of day in the regular expression match `clock`. 24:00 rolls over to the
-    next day, and a leap second to the next minute.
-    """
-    minute, second, fraction, offset = clock.group("minute", "second", "fraction", "offset")
-    seconds = _hour_of(clock) * 3600 + int(minute or 0) * 60 + int(second or 0)
-    microseconds = int(fraction[:6].ljust(6, "0")) if fraction else 0
-    if seconds > 86_400 or (microseconds and clock["hour"] == "24"):
-        raise TimeError("has a time of day after 24:00")
-    midnight = datetime(day.year, day.month, day.day, tzinfo=_zone_of(offset) if offset else None)
-    return midnight + timedelta(0, seconds, microseconds)
-
-
-def _hour_of(clock: re.Match[str]) -> int:
-    hour, half = int(clock["hour"] or 0), (clock["half"] or "").upper()
-    if half == "A" and hour > 12:
-        raise TimeError("has an hour that is not valid with AM")
-    if half == "P" and hour < 12:
-        return hour + 12
-    return 0 if half == "A" and hour == 12 else hour
-
-
-def _zone_of(offset: str) -> tzinfo:
-    offset = _ZONE_OFFSETS.get(offset.upper(), offset)
-    digits = offset[1:].replace(":", "").ljust(6, "0")
-    if int(digits[:2]) > 23:
-        raise TimeError("has a UTC offset of more than a day")
-    size = timedelta(hours=int(digits[:2]), minutes=int(digits[2:4]), seconds=int(digits[4:]))
-    return timezone(-size if offset[0] == "-" else size)
-
-
-def _in_zone(moment: datetime, name: str) -> datetime:
-    try:
-        local = moment.replace(tzinfo=ZoneInfo(name))
-    except (ZoneInfoNotFoundError, ValueError, IsADirectoryError):
-        raise TimeError("names an unknown time zone") from None
-    if local.utcoffset() != local.replace(fold=1).utcoffset():
-        raise TimeError("is repeated or skipped when the clocks of its zone change; give its UTC offset")
-    return local
+    return moment
 
 
 def _in_utc(moment: datetime) -> datetime:

@@ -20,7 +20,7 @@ from streamkeep.datatypes.arrow_values import arrow_array, column_types, json_va
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
 from streamkeep.datatypes.declarations import JSON, TYPES_HEADER, ColumnType, parse_type, types_header
 from streamkeep.datatypes.inference import is_evident
-from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, read_instant
+from streamkeep.datatypes.times import EPOCH, MILLISECOND, read_instant
 from streamkeep.datatypes.values import decode, encode, excerpt, key_of
 from streamkeep.tables.columns import HEADERS, RECORD_COLUMNS, RECORD_TYPE
 from streamkeep.tables.formats import as_bytes
@@ -29,6 +29,7 @@ from streamkeep.tables.frames import UNNAMED_INDEX, ArrowStream, arrow_reader
 from streamkeep.tables.schema_encoding import SchemaEncoder
 from streamkeep.tables.topic_table import TopicTable, formats_of
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.settings.moments import TimeError
 
 if TYPE_CHECKING:
     from streamkeep.serializers.registry import RegistrySerializer

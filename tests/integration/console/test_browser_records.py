@@ -129,13 +129,13 @@ def expect_orders(page, numbers):
 
 
 def test_reading_forward_from_a_time_shows_every_record_once(open_as, orders):
-    search(page := open_as("reader", orders), "From", "1 March 2024 2pm")
+    search(page := open_as("reader", orders), "From", "2024-03-01 14:00")
     expect(page.locator("#range")).to_have_text("From 2024-03-01 14:00:00 UTC.")
     for start in (14, 64):
         expect_orders(page, range(start, start + 50))
         follow(page, "Newer")
     expect_orders(page, range(114, 130))
-    search(page, "Until", "17:00")
+    search(page, "Until", "2024-03-01 17:00")
     expect_orders(page, [14, 15, 16])
     expect(page.locator("main .warn")).to_have_count(0)
     follow(page, "Reverse")

@@ -162,7 +162,7 @@ def test_names_that_are_misspelt_are_told_of_and_those_of_a_newer_version_are_no
     assert capsys.readouterr().err == told
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_that_was_saved_by_a_windows_program_is_read(config_home: Path, encoding: str) -> None:
     (config_home / "streamkeep").mkdir(parents=True)
     config_path().write_bytes('[contexts."Zürich"]\r\nbootstrap = "a:1"\r\n'.encode(encoding))

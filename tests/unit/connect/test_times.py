@@ -10,7 +10,8 @@ import pytest
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.files.writing.layout import Layout
 from streamkeep.connect.settings.transforms import Cast
-from streamkeep.datatypes.times import EPOCH, TimeError, check_formats, read_date, read_instant
+from streamkeep.datatypes.times import EPOCH, check_formats, read_date, read_instant
+from streamkeep_common.settings.moments import TimeError
 
 MICROSECOND = timedelta(microseconds=1)
 UNITS = {"seconds": 6, "milliseconds": 3, "microseconds": 0, "nanoseconds": -3}

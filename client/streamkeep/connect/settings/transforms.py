@@ -24,7 +24,8 @@ from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
 from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
-from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
+from streamkeep.datatypes.times import check_formats, format_of, iso_text, read_date, read_instant
+from streamkeep_common.settings.moments import TimeError
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
 Row: TypeAlias = dict[str, Raw]

@@ -133,36 +133,36 @@ def test_columns_keep_digits_and_any_name():
 @pytest.mark.parametrize(
     ("texts", "meaning"),
     [
-        (
-            "14:00|2pm|2:00 PM|today 14:00|14:00 UTC|@14:00|9h30m|2026-02-03T15:00+01:00",
-            "2026-02-03 14:00:00 UTC",
-        ),
-        ("yesterday at 12am|yesterday|2 Feb|February 2, 2026|2.2.2026|2026-02-02", "2026-02-02 00:00:00 UTC"),
-        ("an hour ago|60 min ago|-1h|@-1h|last hour|last 60 minutes", "2026-02-03 22:30:00 UTC"),
-        ("0:15 +01:00|2026-02-03 23:15:00.000", "2026-02-03 23:15:00 UTC"),
-        ("31 dec 8:05|08:05 Dec 31", "2025-12-31 08:05:00 UTC"),
+        ("9h30m|2026-02-03T15:00+01:00|2026-02-03 2:00 PM|2026-02-03 15:00 CET", "2026-02-03 14:00:00 UTC"),
+        ("2026-02-02|@2026-02-02|2026-02-02 00:00:00 UTC", "2026-02-02 00:00:00 UTC"),
+        ("60m|@-1h| 1h ", "2026-02-03 22:30:00 UTC"),
+        ("2026-02-04 0:15 +01:00|2026-02-03 23:15:00.000", "2026-02-03 23:15:00 UTC"),
         ("2632|2,632", "offset 2632"),
         ("-5", "the last 5 of each partition"),
     ],
 )
-def test_a_position_can_be_typed_as_people_write_it(texts, meaning):
+def test_a_position_is_typed_as_on_the_command_line(texts, meaning):
     for text in texts.split("|"):
         assert position_text(parse_bounds(text, "", now_ms=NOW_MS)[0]) == meaning, text
 
 
 @pytest.mark.parametrize(
-    "text", ["03/04/2026", "25:00", "14pm", "14:00 CST", "14.30", "1 month ago", "-", "@", "100:200"]
+    ("text", "reason"),
+    [
+        *((text, "is not an offset") for text in ("03/04/2026", "14.30", "yesterday", "-")),
+        *((text, "is not a time") for text in ("2026-02-03 14:00 CST", "2026-02-03 08.30", "@")),
+        ("14:00", "time of day without a date"),
+        ("100:200", "is a range"),
+    ],
 )
-def test_an_ambiguous_or_impossible_time_is_refused(text):
-    with pytest.raises(ValueError, match="neither an offset nor a time"):
+def test_an_ambiguous_or_impossible_time_is_refused(text, reason):
+    with pytest.raises(ValueError, match=reason):
         parse_bounds(text, "", now_ms=NOW_MS)
 
 
-def test_a_time_of_day_ends_a_range_on_the_day_of_its_start():
-    start, until = parse_bounds("yesterday 14:00", "15:00", now_ms=NOW_MS)
-    assert until.value - start.value == 3_600_000
+def test_a_range_that_ends_before_it_starts_is_refused():
     with pytest.raises(ValueError, match="ends before it starts"):
-        parse_bounds("14:00", "13:00", now_ms=NOW_MS)
+        parse_bounds("1h", "2h", now_ms=NOW_MS)
 
 
 TEXTS = st.text("a =\\nx0\r\n\t\0\u202eü", max_size=8)

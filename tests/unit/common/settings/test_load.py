@@ -78,7 +78,7 @@ def test_what_is_not_read_of_a_file_is_said_and_keeps_no_server_from_starting(
         assert re.match(f"{file}: .*{expected}", said)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_may_be_saved_as_windows_programs_do_it(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "streamkeep.toml"
     file.write_bytes('[broker]\r\nrack = "Zürich"\r\n'.encode(encoding))

@@ -28,7 +28,8 @@ SPELLINGS = {
     "american": 'name,price,day\nZoë,"1,234.5",1/2/2024\nBob,-2,3/25/2024\n',
     "month names": 'name,price,day\nZoë,1234.5,2 January 2024\nBob,-2,"Mar 25, 2024"\n',
     "gzip": gzip.compress(PLAIN.encode()),
-    **{name: PLAIN.encode(name) for name in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32")},
+    **{name: PLAIN.encode(name) for name in ("utf-8", "utf-8-sig", "utf-16", "utf-32")},
+    "utf-16-be": f"\ufeff{PLAIN}".encode("utf-16-be"),
 }
 
 
@@ -227,7 +228,7 @@ async def test_time_format_gives_the_unit_of_the_timestamp(inbox):
 
 @pytest.mark.parametrize("order", ["le", "be"])
 @pytest.mark.parametrize("encoding", ["utf-16", "UTF16", "utf-32"])
-@pytest.mark.parametrize("column", ["名称", "一月", "开销"])
+@pytest.mark.parametrize("column", ["名称", "一月", "name"])
 async def test_an_unknown_byte_order_is_not_guessed(inbox, column, encoding, order):
     exact = f"utf-{encoding[-2:]}-{order}"
     inbox.write("a.csv", f"{column},b\nx,1\ny,2\n".encode(exact))
@@ -236,9 +237,21 @@ async def test_an_unknown_byte_order_is_not_guessed(inbox, column, encoding, ord
     assert await inbox.read(encoding=exact) == [{column: "x", "b": 1}, {column: "y", "b": 2}]
 
 
+@pytest.mark.parametrize("written", ["utf-16-le", "utf-16-be"])
+async def test_utf_16_without_a_byte_order_mark_is_not_read_as_utf_8(inbox, written):
+    inbox.write("a.csv", PLAIN.encode(written))
+    with pytest.raises(Refused, match=rf"a\.csv, line 1: .*no byte order mark.*{written}"):
+        await inbox.source().check()
+
+
 @pytest.mark.parametrize(
     ("written", "configured"),
-    [("utf-16-le", "utf-16"), ("utf-16-be", "utf-16"), ("utf-32-le", "utf-32-le"), ("utf-8", "utf_8_sig")],
+    [
+        ("utf-16-le", "utf-16-le"),
+        ("utf-16-be", "UTF-16BE"),
+        ("utf-32-le", "utf-32-le"),
+        ("utf-8", "utf_8_sig"),
+    ],
 )
 async def test_a_file_without_a_byte_order_mark_is_read_if_its_encoding_is_clear(inbox, written, configured):
     inbox.write("a.csv", PLAIN.encode(written))

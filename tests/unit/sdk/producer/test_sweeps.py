@@ -23,6 +23,9 @@ async def test_right_after_a_standstill_nothing_is_given_up() -> None:
 
 
 async def test_a_loop_that_is_always_late_gives_up_all_the_same() -> None:
-    looks = sweeps(late_clock(*[STANDSTILL_S + 0.1] * 10), 120.0)
-    await anext(looks)
-    await anext(looks)
+    late_s = STANDSTILL_S + 0.1
+    clock = late_clock(*[late_s] * 10)
+    began_s, looks = clock.monotonic(), sweeps(clock, 120.0)
+    waited_s = [await anext(looks) - began_s for _ in range(2)]
+    two_sleeps_s = 2 * (MAX_INTERVAL_S + late_s)
+    assert waited_s == pytest.approx([two_sleeps_s, 2 * two_sleeps_s])

@@ -24,10 +24,11 @@ from streamkeep.connect.records import Columns
 from streamkeep.connect.settings.fields import FieldRules
 from streamkeep.connect.tasks.field_watch import HasColumns
 from streamkeep.datatypes.declarations import TEXT, types_header
-from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, check_formats, read_instant
+from streamkeep.datatypes.times import EPOCH, MILLISECOND, check_formats, read_instant
 from streamkeep.datatypes.values import decode_object, excerpt, key_of
 from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.settings.moments import TimeError
 from streamkeep_common.topics import check_topic_name
 
 log = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import published_types
-from streamkeep.datatypes.times import TimeError
+from streamkeep_common.settings.moments import TimeError
 
 _STRING_KINDS = {"text": "a string", "binary": "bytes"}
 

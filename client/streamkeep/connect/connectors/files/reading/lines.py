@@ -1,4 +1,4 @@
-"""Detects text encodings and splits lines. No I/O.
+"""Splits and decodes lines. No I/O.
 
 Lines remain bytes until they are parsed, so that their lengths add up to file positions.
 """
@@ -16,8 +16,7 @@ _NOT_TEXT = {b"PK\3\4": "a ZIP archive or an Excel workbook", b"\xd0\xcf\x11\xe0
 
 
 class Encoding:
-    """Splits and decodes the lines of one file. The encoding is detected from the first four bytes if
-    possible; otherwise the configured one is used."""
+    """Splits and decodes the lines of one file. Its byte order mark or the setting names the encoding."""
 
     def __init__(self, head: bytes, configured: str) -> None:
         if head in _NOT_TEXT:
@@ -44,9 +43,7 @@ class Encoding:
 
 
 def _encoding_of(head: bytes, configured: str) -> str:
-    """Return the encoding of a file that begins with `head`. Raises UnreadableError if the byte order is
-    unknown.
-    """
+    """Return the encoding of a file that begins with `head`. Raises UnreadableError if nothing states it."""
     if head in _UTF32_MARKS:
         return _UTF32_MARKS[head]
     mark, name = mark_of(head)
@@ -55,19 +52,11 @@ def _encoding_of(head: bytes, configured: str) -> str:
     codec = codecs.lookup(configured).name
     if codec.startswith(("utf-16-", "utf-32-")):
         return codec
-    if codec in ("utf-16", "utf-32") and len(head) == 4:
-        return _with_byte_order(head, codec)
-    if head[:2].count(0) == 1:
-        return "UTF-16-BE" if head[0] == 0 else "UTF-16-LE"
+    # Read as UTF-8, the ASCII letters of UTF-16 would be valid text with a NUL between them.
+    if head[:2].count(0) == 1 or (head and codec in ("utf-16", "utf-32")):
+        wide = "utf-32" if codec == "utf-32" else "utf-16"
+        raise UnreadableError(
+            f"line 1: the file has no byte order mark; save it as UTF-8, or set "
+            f'encoding = "{wide}-le" or "{wide}-be"'
+        )
     return "utf-8" if codec == "utf-8-sig" else configured.lower()
-
-
-def _with_byte_order(head: bytes, codec: str) -> str:
-    """Add the byte order to "utf-16" or "utf-32". Without a byte order mark, only ASCII text reveals it."""
-    for name in (f"{codec}-le", f"{codec}-be"):
-        if head.decode(name, errors="replace").isascii():
-            return name
-    raise UnreadableError(
-        "line 1: the file has no byte order mark, so its byte order is unknown; "
-        f'set encoding = "{codec}-le" or "{codec}-be"'
-    )

@@ -23,8 +23,9 @@ from streamkeep.datatypes.columns import (
 )
 from streamkeep.datatypes.declarations import TEXT, ColumnType, parse_type
 from streamkeep.datatypes.inference import DecimalChoice
-from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
+from streamkeep.datatypes.times import TimeFormats, format_of, iso_text, time_of_ms
 from streamkeep.datatypes.values import decode, decode_object
+from streamkeep_common.settings.moments import TimeError
 
 MAX_COLUMNS = 1_000
 _MAX_DEPTH = 200

@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from streamkeep.connect import Partition, Range
-from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, read_instant, time_of_ms
+from streamkeep.datatypes.times import TimeFormats, format_of, read_instant, time_of_ms
 from streamkeep.datatypes.values import as_text
+from streamkeep_common.settings.moments import TimeError
 
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
