@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from streamctl.contexts.danger import confirm_change
+from streamctl.contexts.danger import confirm_change, require_confirmation
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import (
     Invocation,
@@ -426,6 +426,7 @@ def apply_retention(
     A restore, a forced recovery or a rebuild begins the hold. Restored topics get the limits that they had in
     their backup, unless they have been given others. After a recovery or a rebuild, correct the topics'
     settings and the cluster's defaults first. Mirrors follow their source, and are left out unless named.
+    If records would be deleted and there is no terminal, pass --yes.
     """
     from streamctl.connection import ask
     from streamkeep.backup import apply_retention as apply
@@ -448,10 +449,11 @@ def apply_retention(
     if dry_run:
         note(f"would {'give up' if keep else 'apply'} {what}")
     else:
+        ask_first = require_confirmation if deletions else confirm_change
         if not keep:
-            confirm_change(invocation, f"Apply {what}, which deletes older records?", yes=yes)
+            ask_first(invocation, f"Apply {what}, which deletes older records?", yes=yes)
         elif deletions:
-            confirm_change(invocation, f"Give up {what}, and resume compaction?", yes=yes)
+            ask_first(invocation, f"Give up {what}, and resume compaction?", yes=yes)
         ask(invocation, lambda it: apply(it.client, list(limits), keep=keep))
         note(f"{'gave up' if keep else 'applied'} {what}")
 

@@ -72,6 +72,7 @@ def defaults(
     streamctl cluster defaults --unset retention_ms
     """
     from streamctl.connection import ask
+    from streamctl.reports.retention.losses import losses_of_defaults
 
     def alter(*, validate_only: bool) -> AlterTopicDefaultsResponse:
         return ask(
@@ -85,10 +86,15 @@ def defaults(
     effects = alter(validate_only=True)
     for risk in effects.risks:
         note(_risk_text(risk))
+    losses = ask(invocation, lambda cluster: losses_of_defaults(cluster, settings, unset))
+    for text in losses[:TOPICS_NAMED]:
+        note(text)
+    if len(losses) > TOPICS_NAMED:
+        note(f"{counted(len(losses) - TOPICS_NAMED, 'further warning')} of this kind left out.")
     if not dry_run:
-        if any(each.setting != "max_compaction_lag_ms" for each in effects.risks):
+        if losses or any(each.setting != "max_compaction_lag_ms" for each in effects.risks):
             require_confirmation(invocation, "Change the defaults?", yes=yes)
-        elif effects.risks:  # It deletes no latest value, and scripts have always set it without --yes.
+        elif effects.risks:  # Compacting sooner deletes no key's latest value.
             confirm("Change the defaults?", yes=yes)
         effects = alter(validate_only=False)
     topics = counted(effects.changed_topics, "topic")

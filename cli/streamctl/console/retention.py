@@ -1,4 +1,4 @@
-"""The console's warnings about retention: readers that are near a loss or delay it, and lower limits."""
+"""The console's warnings about retention: readers that lose records, or delay their deletion."""
 
 from __future__ import annotations
 
@@ -10,19 +10,8 @@ from streamctl.console.summaries import Finding, ranked
 from streamctl.reports.problems import Problem
 from streamctl.reports.retention.notices import KIND, OF_READERS, abridged
 from streamctl.reports.retention.survey import retention_notices
-from streamctl.text import setting_text
 from streamkeep.errors import AuthenticationFailedError, StreamkeepError
-from streamkeep_common.settings.topic import COMPACT, DELETE
 
-_LOWER_LIMITS = {
-    "retention_ms": "Records that are older than that",
-    "retention_bytes": "The oldest records of a partition that is larger than that",
-    "delete_retention_ms": "Tombstones that were compacted longer ago than that",
-}
-_ADDED_POLICIES = {
-    DELETE: "Records beyond the topic's retention",
-    COMPACT: "Records without a key, and all but the latest of each key,",
-}
 CHECK_S = 5.0
 
 
@@ -57,16 +46,3 @@ def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
         else:
             text = each.problem.replace("`", "")
             yield ranked(Finding("idle", f"{text[:1].upper()}{text[1:]}.", "/groups", "Groups"), each)
-
-
-def shortening_warnings(name: str, old: str, new: str) -> list[str]:
-    """Say which records a topic keeps less long if a setting changes between two canonical values."""
-    lost = []
-    if name == "cleanup_policy":
-        lost = [text for policy, text in _ADDED_POLICIES.items() if policy in new and policy not in old]
-    elif name in _LOWER_LIMITS and int(new) >= 0 and not 0 <= int(old) <= int(new):
-        lost = [_LOWER_LIMITS[name]]
-    change = f"from {'no limit' if old == '-1' else setting_text(name, old)} to {setting_text(name, new)}"
-    return [
-        f"This changes {name} {change}. {each} can be deleted immediately and permanently." for each in lost
-    ]

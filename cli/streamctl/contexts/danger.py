@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 
 import click
 
@@ -47,6 +48,14 @@ def require_confirmation(invocation: Invocation, question: str, *, yes: bool) ->
             "there is no terminal for confirmation, so nothing was changed; pass --yes", ExitCode.USAGE
         )
     confirm_change(invocation, question, yes=yes)
+
+
+def confirm_losses(invocation: Invocation, losses: Sequence[str], question: str, *, yes: bool) -> None:
+    """Show which stored records a change would delete or strand, and require an answer if there are any."""
+    for each in losses:
+        note(each)
+    if losses:
+        require_confirmation(invocation, question, yes=yes)
 
 
 def warn_of(invocation: Invocation, target: Target) -> None:

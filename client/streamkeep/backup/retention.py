@@ -150,7 +150,10 @@ async def _committed(client: Client, group: str, topic: str) -> dict[TopicPartit
 
 async def _too_large(client: Client, topics: Collection[TopicInfo]) -> list[Finding]:
     try:
-        sizes, why = await _sizes(client, topics) if topics else {}, "not every leader has reported its size"
+        sizes, why = (
+            await partition_sizes(client, topics) if topics else {},
+            "not every leader has reported its size",
+        )
     except StreamkeepError as error:
         sizes, why = {}, error.message
     found = []
@@ -163,7 +166,7 @@ async def _too_large(client: Client, topics: Collection[TopicInfo]) -> list[Find
     return found
 
 
-async def _sizes(client: Client, topics: Collection[TopicInfo]) -> dict[TopicPartition, int]:
+async def partition_sizes(client: Client, topics: Collection[TopicInfo]) -> dict[TopicPartition, int]:
     """Return the size of each partition whose leader answers, with its records in the bucket."""
     admin = TierAdmin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
     tiered = {it.name for it in topics if it.is_tiered and not is_compacted(settings_in(it))}

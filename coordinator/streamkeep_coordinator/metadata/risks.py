@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 
 from streamkeep_common.image import TopicImage
 from streamkeep_common.image.defaults import holds_state
 from streamkeep_common.settings import TopicSettings
+from streamkeep_common.settings.tightening import is_lowered, tightenings
 
 _WRITE_LIMITS = {
     "max_batch_bytes": "refuses larger batches",
@@ -19,8 +19,8 @@ _WRITE_LIMITS = {
 def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator[tuple[str, str]]:
     """Yield each setting whose change from `old` to `new` is a risk, with its effect."""
     if not topic.is_mirror:  # A mirror has the records of its source, whatever its settings.
-        yield from _deletions(old, new)
-        if new.compacts and holds_state(topic) and _is_lowered(old, new, "max_compaction_lag_ms"):
+        yield from ((it.setting, it.effect) for it in tightenings(old, new))
+        if new.compacts and holds_state(topic) and is_lowered(old, new, "max_compaction_lag_ms"):
             yield "max_compaction_lag_ms", "deletes replaced state sooner"
     if old.durability != new.durability == "os":
         yield "durability", "loses acknowledged records if the power fails"
@@ -29,7 +29,7 @@ def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator
     if old.tier != new.tier == "off":
         yield "tier", "stops uploads and backups"
     for name, effect in _WRITE_LIMITS.items():
-        if _is_lowered(old, new, name):
+        if is_lowered(old, new, name):
             yield name, effect
     if old.min_insync_replicas < min(new.min_insync_replicas, topic.replication_factor):
         yield "min_insync_replicas", "refuses writes while fewer replicas are in sync"
@@ -41,23 +41,3 @@ def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator
         yield "timestamp_type", "replaces the timestamps of new records"
     if new.min_free_bytes > old.min_free_bytes:
         yield "min_free_bytes", "refuses writes while less space is free"
-
-
-def _deletions(old: TopicSettings, new: TopicSettings) -> Iterator[tuple[str, str]]:
-    if new.compacts and not old.compacts:
-        yield "cleanup_policy", "deletes all but the latest record of each key, and drops those without a key"
-    if new.deletes and not old.deletes and max(new.retention_ms, new.retention_bytes) >= 0:
-        yield "cleanup_policy", "deletes records by age and size"
-    if new.deletes and _is_lowered(old, new, "retention_ms"):
-        yield "retention_ms", "deletes older records"
-    if new.deletes and _is_lowered(old, new, "retention_bytes"):
-        yield "retention_bytes", "deletes the oldest records of larger partitions"
-    if new.compacts and _is_lowered(old, new, "delete_retention_ms"):
-        yield "delete_retention_ms", "deletes tombstones sooner"
-    if new.compacts and _is_lowered(old, new, "min_compaction_lag_ms"):
-        yield "min_compaction_lag_ms", "deletes replaced records sooner"
-
-
-def _is_lowered(old: TopicSettings, new: TopicSettings, name: str) -> bool:
-    before, after = (math.inf if (limit := getattr(each, name)) < 0 else limit for each in (old, new))
-    return after < before

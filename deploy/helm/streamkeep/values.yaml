@@ -196,6 +196,9 @@ networkPolicy:
 # Topics to create or update, each with a `name`, and optionally `partitions`, `replicationFactor` and `settings`.
 # @schema topics
 topics: []
+# Confirm changes to `topics` that delete stored records, as a shorter retention does, or that strand the keys of a
+# compacted topic, as more partitions do. Without it, the job `provision` names them and fails. Set it for one upgrade.
+confirmTopicChanges: false
 # Users to create, each with a `name`. The password is the key `password` of the secret `passwordSecret`. Without that
 # option, it is generated once into the secret NAME-user-USER. An existing user's password is changed to the secret's
 # only with `updatePassword: true`. The names of enabled components are refused, and so is `admin` unless

@@ -141,7 +141,9 @@ async def test_a_running_connector_can_repair_its_copy_by_itself(capture, db):
 
 async def test_the_repair_after_added_partitions_deletes_a_row_wherever_it_was(capture):
     await capture.run(fill(1, 9))
-    altered = await streamctl(capture, "topic", "alter", f"{capture.name}.public.items", "--partitions", "4")
+    altered = await streamctl(
+        capture, "topic", "alter", f"{capture.name}.public.items", "--partitions", "4", "--yes"
+    )
     assert "compacted" in altered.stderr
     await capture.run("delete from items where id > 2")
     assert "4 partitions" in (await notices(capture))["public.items"]

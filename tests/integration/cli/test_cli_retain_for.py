@@ -45,7 +45,7 @@ def test_a_terminal_is_asked_before_a_reader_is_removed(cluster, topic, change, 
 
 def test_apply_warns_once_with_a_command_that_names_all_readers(cluster, topic, tmp_path):
     (file := tmp_path / "topics.toml").write_text(f'[topics.{topic}]\nsettings.retain_for = "lake"')
-    said = streamctl(cluster, "topic", "apply", str(file)).stderr
+    said = streamctl(cluster, "topic", "apply", str(file), "--yes").stderr
     assert said.count(WARNING) == 1
     assert "without waiting" not in streamctl(cluster, *shlex.split(said.split("`")[1])[1:]).stderr
     assert names(cluster, topic) == "billing,lake"
@@ -54,8 +54,7 @@ def test_apply_warns_once_with_a_command_that_names_all_readers(cluster, topic, 
 def test_the_console_warns_of_a_removed_reader(cluster, topic):
     with running_console(cluster.bootstrap) as running:
         visitor, path = Visitor.by_link(running.console.link.url), f"/topics/{topic}/settings"
-        visitor.post(path, setting="retain_for", value="lake")
-        assert WARNING in words(visitor.get(path))
+        assert WARNING in words(visitor.post(f"{path}/plan", setting="retain_for", value="lake"))
 
 
 @pytest.mark.parametrize("verb", ["create", "alter"])

@@ -69,6 +69,7 @@ CASES = {
     "POST /topics/{topic}/empty": Case("", form={"confirm": "shop", "plan": "[]", "id": "of another topic"}),
     "POST /topics/{topic}/settings/plan": Case(OPERATORS, "setting=retention_ms&value=1d"),
     "POST /topics/{topic}/settings": Case(OPERATORS, "setting=retention_ms&value=1d", topic="shop-ROLE"),
+    "POST /topics/{topic}/partitions/plan": Case(OPERATORS, "partitions=64"),
     "POST /topics/{topic}/partitions": Case(OPERATORS, "partitions=2", topic="shop-ROLE"),
     "POST /topics/{topic}/delete": Case(OPERATORS, form={"confirm": "shop-ROLE"}, topic="shop-ROLE"),
     "GET /topics/{topic}/losses": Case(DESCRIBERS),

@@ -268,7 +268,7 @@ async def have_an_accident(world, rng):
 async def check_retention(world):
     """Deploy the topic `old` again, and let the west's retention see a time at which it has expired."""
     cluster = Cluster(world.west.client, world.west.admin, warn=lambda _: None)
-    await apply_topics(cluster, {"old": NewTopic(1, None, {"retention_ms": str(OLD_MS)})}, dry_run=False)
+    await apply_topics(cluster, {"old": NewTopic(1, None, {"retention_ms": str(OLD_MS)})})
     for host in world.west.cluster.brokers.values():
         clock = host.machine.component.logs.retention_clock
         clock.now_ms = partial(int, clock.now_ms() + 2 * OLD_MS)

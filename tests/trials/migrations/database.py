@@ -65,7 +65,7 @@ class Pipeline:
     def change_topic(self):
         if self.rng.randrange(2):
             self.partitions += 2
-            words = "topic", "alter", "shop.public.events", "--partitions", str(self.partitions)
+            words = "topic", "alter", "shop.public.events", "--partitions", str(self.partitions), "--yes"
         else:
             words = "topic", "delete", "--yes", f"shop.public.{self.rng.choice(TABLES)}"
         self.streamctl(*words)

@@ -53,7 +53,8 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     _option(
         "--topics",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="Create and update the topics in this file, as `topic apply` does.",
+        help="Create and update the topics in this file, as `topic apply` does. A change that would delete "
+        "or strand records needs --yes.",
     ),
     _option(
         "--dry-run",
@@ -212,7 +213,15 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
         shell.confirm_fresh(store, dry_run=options["dry_run"], yes=options["yes"])
     hosts = plan.brokers[0].hosts
     extras = shell.Extras(
-        hosts, registry, topics, options["console"], options["dry_run"], options["tier"], gateway, fresh
+        hosts,
+        registry,
+        topics,
+        options["console"],
+        options["dry_run"],
+        options["tier"],
+        gateway,
+        fresh,
+        options["yes"],
     )
     running = shell.run_detached if detach else shell.run_attached
     supervisor = Supervisor(plan, store, random.SystemRandom())

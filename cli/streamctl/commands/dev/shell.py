@@ -148,6 +148,7 @@ class Extras:
     tier: bool = False
     gateway: GatewayChoice | None = None
     fresh: bool = False
+    yes: bool = False
 
 
 def confirm_fresh(store: ClusterStore, *, dry_run: bool, yes: bool) -> None:
@@ -280,12 +281,19 @@ async def _start(
 
 async def _apply(supervisor: Supervisor, store: ClusterStore, extras: Extras) -> list[str]:
     from streamctl.cluster import Cluster
-    from streamctl.commands.topic.applying import apply_topics
+    from streamctl.commands.topic.applying import apply_topics, plan_topics
     from streamkeep import Admin, Client, Tls
 
     admin, dry_run = admin_options(store.data_dir), extras.only_shows_topic_changes
     async with Client(supervisor.coordinators, tls=Tls(**admin) if admin else None) as client:
-        applied = await apply_topics(Cluster(client, Admin(client), note), extras.topics, dry_run=dry_run)
+        cluster = Cluster(client, Admin(client), note)
+        applied, losses = await plan_topics(cluster, extras.topics)
+        for each in losses:
+            note(each)
+        if not dry_run:
+            if losses and not extras.yes:  # A question would hold up the supervision of the servers.
+                raise CommandError("no topic was changed; to accept these losses, pass --yes", ExitCode.USAGE)
+            applied = await apply_topics(cluster, extras.topics)
     return [each.sentence(dry_run=dry_run) for each in applied if each.action != "unchanged"]
 
 

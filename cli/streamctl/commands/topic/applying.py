@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Literal, NamedTuple
 
 from streamctl.cluster import Cluster
-from streamctl.commands.topic.changes import NewTopic, TopicChanges, change_topic, create_topic
+from streamctl.commands.topic.changes import NewTopic, TopicChanges, change_topic, check_change, create_topic
 from streamctl.errors import CommandError, exit_code_for
-from streamctl.reports.removed_readers import removal_warning
 from streamctl.text import counted
 from streamkeep_common.errors import StreamkeepError, TopicExistsError, from_proto
 from streamkeep_common.findings import listed
 from streamkeep_common.holds import hold_of
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC, SETTING_SOURCE_UNKNOWN
@@ -32,23 +31,52 @@ class Applied(NamedTuple):
         return f"{done} topic '{self.name}': {', '.join(self.changes)}."
 
 
-async def apply_topics(cluster: Cluster, topics: Mapping[str, NewTopic], *, dry_run: bool) -> list[Applied]:
-    """Have the cluster check every change, and then make them unless `dry_run`. Raises CommandError."""
+class Plan(NamedTuple):
+    """What applying a file would do, and the losses of stored records that need confirmation first."""
+
+    topics: list[Applied]
+    losses: list[str]
+
+
+async def plan_topics(cluster: Cluster, topics: Mapping[str, NewTopic]) -> Plan:
+    """Have the cluster check every change. Raises CommandError."""
     existing = {topic.name for topic in await cluster.admin.list_topics()}
-    applied: list[Applied] = []
-    for validate_only in (True,) if dry_run else (True, False):
-        applied = []
-        for name, wanted in topics.items():
-            try:
-                applied.append(
-                    await _apply(cluster, name, wanted, exists=name in existing, validate_only=validate_only)
-                )
-            except StreamkeepError as error:
-                outcome = "Nothing was changed" if validate_only else "The topics before it were applied"
-                text = f"topic '{name}': {error.message.rstrip('.')}. {outcome}"
-                raise CommandError(text, exit_code_for([error])) from error
+    plan = Plan([], [])
+    for name, wanted in topics.items():
+        with _naming_topic(name, "Nothing was changed"):
+            if name in existing and (changes := needed_changes(await _described(cluster, name), wanted)):
+                plan.losses.extend(await check_change(cluster, name, changes, keeps_hold=True))
+            plan.topics.append(
+                await _apply(cluster, name, wanted, exists=name in existing, validate_only=True)
+            )
     await _warn_of_holds(cluster, [name for name in topics if name in existing])
+    return plan
+
+
+async def apply_topics(cluster: Cluster, topics: Mapping[str, NewTopic]) -> list[Applied]:
+    """Make the changes that `plan_topics` has checked. Raises CommandError."""
+    existing = {topic.name for topic in await cluster.admin.list_topics()}
+    applied = []
+    for name, wanted in topics.items():
+        with _naming_topic(name, "The topics before it were applied"):
+            applied.append(await _apply(cluster, name, wanted, exists=name in existing, validate_only=False))
     return applied
+
+
+@contextmanager
+def _naming_topic(name: str, outcome: str) -> Iterator[None]:
+    try:
+        yield
+    except StreamkeepError as error:
+        text = f"topic '{name}': {error.message.rstrip('.')}. {outcome}"
+        raise CommandError(text, exit_code_for([error])) from error
+
+
+async def _described(cluster: Cluster, name: str) -> TopicInfo:
+    topic = await cluster.topic(name)
+    if topic.HasField("error"):
+        raise from_proto(topic.error)
+    return topic
 
 
 async def _warn_of_holds(cluster: Cluster, names: list[str]) -> None:
@@ -74,15 +102,10 @@ async def _apply(
 
 
 async def _update(cluster: Cluster, name: str, wanted: NewTopic, *, validate_only: bool) -> Applied:
-    topic = await cluster.topic(name)
-    if topic.HasField("error"):
-        raise from_proto(topic.error)
+    topic = await _described(cluster, name)
     changes = needed_changes(topic, wanted)
     if not changes:
         return Applied(name, "unchanged", [])
-    names = changes.settings.get(RETAIN_FOR)
-    if validate_only and names is not None and (warning := await removal_warning(cluster, name, names)):
-        cluster.warn(warning)
     _, moves, differences = await change_topic(
         cluster, name, changes, validate_only=validate_only, keeps_hold=True
     )

@@ -10,6 +10,7 @@ from streamctl.cluster import Cluster
 from streamctl.commands.partition.planned import PlannedMove, resize
 from streamctl.errors import CommandError, exit_code_for
 from streamctl.reports.balance import shared_machines
+from streamctl.reports.retention.losses import losses_of_change
 from streamctl.reports.table import Table
 from streamctl.text import counted, setting_text
 from streamctl.ui.output import note
@@ -49,16 +50,25 @@ class Changed(NamedTuple):
     differences: list[str]
 
 
+async def check_change(
+    cluster: Cluster, name: str, changes: TopicChanges, *, keeps_hold: bool = False
+) -> list[str]:
+    """Validate the new settings and partition count, and return the losses that need confirmation."""
+    change = AlterTopicSettings(name=name, set=changes.settings, unset=changes.unset, keeps_hold=keeps_hold)
+    return await losses_of_change(cluster, await cluster.topic(name), change, partitions=changes.partitions)
+
+
 async def change_topic(
     cluster: Cluster, name: str, changes: TopicChanges, *, validate_only: bool, keeps_hold: bool = False
 ) -> Changed:
-    """Change the settings, then the partition count, and then the replication factor."""
+    """Change the settings, then the partition count, and then the replication factor.
+
+    Call `check_change` first, so that an invalid partition count leaves the settings alone.
+    """
     before = await cluster.topic(name)
     admin = cluster.admin
     outcome = moves = None
     ended: list[str] = []
-    if changes.partitions is not None:  # validate first, so that a failure changes nothing
-        await admin.add_partitions(name, changes.partitions, validate_only=True)
     if changes.settings or changes.unset:
         change = AlterTopicSettings(
             name=name, set=changes.settings, unset=changes.unset, keeps_hold=keeps_hold
@@ -69,12 +79,6 @@ async def change_topic(
             ended = ["the hold on deletion ends"]
     if changes.partitions is not None:
         outcome = await admin.add_partitions(name, changes.partitions, validate_only=validate_only)
-        is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in before.settings)
-        if is_compacted and changes.partitions > len(before.partitions):
-            cluster.warn(
-                f"Topic '{name}' is compacted. A key that moves to another partition leaves its old record "
-                "behind, which neither updates nor tombstones remove."
-            )
     if changes.replication_factor is not None:
         moves = await resize(cluster, name, changes.replication_factor, validate_only=validate_only)
     described = await admin.describe_topic_settings(name) if changes.unset else {}

@@ -12,7 +12,7 @@ import click
 from streamctl.completion import setting_names
 from streamctl.completion import settings as complete_setting
 from streamctl.completion import topics as complete_topic
-from streamctl.contexts.danger import confirm_change
+from streamctl.contexts.danger import confirm_change, confirm_losses
 from streamctl.invocation import (
     Invocation,
     cluster_options,
@@ -32,7 +32,7 @@ from streamctl.watch import WatchedCommand, query_and_show, watch_option
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.commands.partition.planned import PlannedMove
-    from streamctl.commands.topic.changes import TopicChanges
+    from streamctl.commands.topic.changes import Changed, TopicChanges
     from streamctl.reports.topics import TopicDescription
     from streamkeep_proto.v1.coordinator_pb2 import TopicOutcome
 
@@ -122,14 +122,16 @@ def create(
 
 @topic.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
-def apply(invocation: Invocation, /, *, file: Path, dry_run: bool) -> None:
+def apply(invocation: Invocation, /, *, file: Path, yes: bool, dry_run: bool) -> None:
     """Create and update the topics that a TOML file lists. No topic is ever deleted.
 
     Topics and settings that FILE omits stay as they are. Every change is checked before the first is made.
-    A hold on deletion, as after a restore, stays in place.
+    A hold on deletion, as after a restore, stays in place. A change that would delete stored records, or
+    strand the keys of a compacted topic, needs confirmation; without a terminal, pass --yes.
 
     \b
     [topics.orders]
@@ -137,12 +139,15 @@ def apply(invocation: Invocation, /, *, file: Path, dry_run: bool) -> None:
     replication_factor = 3
     settings = {retention_ms = "7d", retain_for = "billing,connect.warehouse"}
     """
-    from streamctl.commands.topic.applying import apply_topics
+    from streamctl.commands.topic.applying import apply_topics, plan_topics
     from streamctl.commands.topic.topics_file import read_topics
     from streamctl.connection import ask
 
     topics = read_topics(file)
-    applied = ask(invocation, lambda cluster: apply_topics(cluster, topics, dry_run=dry_run))
+    applied, losses = ask(invocation, lambda cluster: plan_topics(cluster, topics))
+    confirm_losses(invocation, losses, f"Apply {file.name}?", yes=yes or dry_run)
+    if not dry_run:
+        applied = ask(invocation, lambda cluster: apply_topics(cluster, topics))
     changed = [each for each in applied if each.action != "unchanged"]
     for each in changed:
         note(each.sentence(dry_run=dry_run))
@@ -280,19 +285,15 @@ def alter(
     streamctl topic alter flights --replication-factor 3 --dry-run    preview
 
     Adding partitions may change the partition to which a key is sent.
-    On a terminal, removing a name from retain_for asks for confirmation.
+    A change that would delete stored records, or strand the keys of a compacted topic, needs confirmation;
+    without a terminal, pass --yes.
     With --replication-factor, the JSON output is a list of moves, as for `partition reassign`.
     """
-    from streamctl.commands.topic.changes import TopicChanges, change_topic
-    from streamctl.connection import ask
+    from streamctl.commands.topic.changes import TopicChanges
 
     changes = TopicChanges(settings, unset, partitions, replication_factor)
     _check_usage(changes, wait=wait)
-    if "retain_for" in (*settings, *unset):
-        _confirm_readers(invocation, name, settings.get("retain_for", ""), yes=yes or dry_run)
-    outcome, moves, differences = ask(
-        invocation, lambda cluster: change_topic(cluster, name, changes, validate_only=dry_run)
-    )
+    outcome, moves, differences = _change(invocation, name, changes, yes=yes, dry_run=dry_run)
     if outcome is not None or any(move.error is None for move in moves or ()):
         note(_changed_text(name, differences, moves=moves, dry_run=dry_run))
     if moves is not None:
@@ -310,13 +311,14 @@ def _check_usage(changes: TopicChanges, *, wait: bool) -> None:
         raise click.UsageError("--wait requires --replication-factor")
 
 
-def _confirm_readers(invocation: Invocation, name: str, retain_for: str, *, yes: bool) -> None:
+def _change(invocation: Invocation, name: str, changes: TopicChanges, *, yes: bool, dry_run: bool) -> Changed:
+    """Change a topic, after asking if that would delete or strand stored records."""
+    from streamctl.commands.topic.changes import change_topic, check_change
     from streamctl.connection import ask
-    from streamctl.reports.removed_readers import removal_warning
 
-    if warning := ask(invocation, lambda cluster: removal_warning(cluster, name, retain_for)):
-        note(warning)
-        confirm_change(invocation, f"Change the retain_for of topic '{name}'?", yes=yes)
+    losses = ask(invocation, lambda cluster: check_change(cluster, name, changes))
+    confirm_losses(invocation, losses, f"Change topic '{name}'?", yes=yes or dry_run)
+    return ask(invocation, lambda cluster: change_topic(cluster, name, changes, validate_only=dry_run))
 
 
 def _changed_text(
@@ -357,18 +359,21 @@ def _follow(
 @topic.command("add-partitions")
 @_topic
 @click.argument("partitions", type=click.IntRange(1, MAX_ID), metavar="TOTAL")
+@yes_option
 @dry_run_option
 @cluster_options
 @pass_invocation
-def add_partitions(invocation: Invocation, /, *, name: str, partitions: int, dry_run: bool) -> None:
-    """Raise the number of partitions of TOPIC to TOTAL. This may change the partition of each key."""
-    from streamctl.commands.topic.changes import TopicChanges, change_topic
-    from streamctl.connection import ask
+def add_partitions(
+    invocation: Invocation, /, *, name: str, partitions: int, yes: bool, dry_run: bool
+) -> None:
+    """Raise the number of partitions of TOPIC to TOTAL. This may change the partition of each key.
+
+    A compacted topic that has records needs confirmation; without a terminal, pass --yes.
+    """
+    from streamctl.commands.topic.changes import TopicChanges
 
     changes = TopicChanges({}, (), partitions, None)
-    outcome = ask(
-        invocation, lambda cluster: change_topic(cluster, name, changes, validate_only=dry_run)
-    ).outcome
+    outcome = _change(invocation, name, changes, yes=yes, dry_run=dry_run).outcome
     note(f"Topic '{name}' {'would have' if dry_run else 'has'} {counted(partitions, 'partition')}.")
     if invocation.is_data and outcome is not None:
         emit(invocation, _outcome_fields(outcome))

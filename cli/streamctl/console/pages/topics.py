@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Sequence
 
 import msgspec
 from starlette.responses import HTMLResponse, Response
@@ -12,7 +13,7 @@ from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
 from streamctl.console.listing import PAGE_ROWS, Grid, group_url, links, listing, rate_text, size, topic_url
 from streamctl.console.rendering import plural
-from streamctl.console.retention import check_retention, retention_findings, shortening_warnings
+from streamctl.console.retention import check_retention, retention_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
@@ -26,7 +27,7 @@ from streamctl.reports.record_deletions import (
     deletions_table,
     plan_deletions,
 )
-from streamctl.reports.removed_readers import removal_warning
+from streamctl.reports.retention.losses import losses_of_change
 from streamctl.reports.retention.notices import holders_table
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
 from streamctl.selection.offset_grammar import Kind, Position
@@ -34,7 +35,7 @@ from streamctl.text import setting_text, size_text
 from streamkeep import StreamkeepError
 from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep_common.holds import ends_hold
-from streamkeep_common.settings.topic import RETAIN_FOR, TOPIC_SETTINGS
+from streamkeep_common.settings.topic import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
@@ -142,42 +143,64 @@ async def create(visit: Visit) -> Done:
 
 @section.route("POST", "/topics/{topic}/settings/plan")
 async def plan_setting(visit: Visit) -> Response:
-    """Validate a change, and return the form that makes it. The form asks first if records could be lost."""
-    admin, name, value = visit.cluster.admin, visit.required("setting"), visit.text("value").strip()
-    topic = await visit.cluster.topic(visit.topic)
-    change = AlterTopicSettings(
-        name=topic.name, set={name: value} if value else {}, unset=[] if value else [name]
-    )
-    await admin.alter_topic_settings(topic.name, set=change.set, unset=change.unset, validate_only=True)
-    warnings = []
-    if name in TOPIC_SETTINGS and (now := (await admin.describe_topic_settings(topic.name)).get(name)):
-        new = TOPIC_SETTINGS[name].canonical(value) if value else now.default_value
-        warnings = shortening_warnings(name, now.value, new)
-    if name == RETAIN_FOR and (warning := await removal_warning(visit.cluster, topic.name, value)):
-        warnings.append(warning)
+    """Validate a change, and return the form that makes it. The form asks first if records would be lost."""
+    topic, change = await visit.cluster.topic(visit.topic), _setting_change(visit)
+    warnings = await losses_of_change(visit.cluster, topic, change)
     if topic.deletion_hold.cause and ends_hold(change, overrides_in(topic)):
         warnings.append("This ends the topic's hold on deletion, so its retention applies again.")
-    return HTMLResponse(visit.render("parts/setting_plan.html", name=name, value=value, warnings=warnings))
+    return _change_form(visit, "alter", "settings", ("setting", "value"), warnings)
 
 
 @section.action("/topics/{topic}/settings")
 async def alter(visit: Visit) -> Done:
-    admin, name, value = visit.cluster.admin, visit.required("setting"), visit.text("value").strip()
-    warning = await removal_warning(visit.cluster, visit.topic, value) if name == RETAIN_FOR else ""
-    await admin.alter_topic_settings(
-        visit.topic, set={name: value} if value else {}, unset=[] if value else [name]
-    )
-    message = f"Set {name} to {value or 'its default'}. {warning}"
-    return Done(message.rstrip(), topic_url(visit.topic, "settings"))
+    change = _setting_change(visit)
+    await _refuse_unconfirmed_losses(visit, change)
+    await visit.cluster.admin.alter_topic_settings(visit.topic, set=change.set, unset=change.unset)
+    name = visit.required("setting")
+    return Done(f"Set {name} to {change.set.get(name, 'its default')}.", topic_url(visit.topic, "settings"))
+
+
+@section.route("POST", "/topics/{topic}/partitions/plan")
+async def plan_partitions(visit: Visit) -> Response:
+    """Like `plan_setting`. The form asks first if the keys of a compacted topic would be stranded."""
+    topic, total = await visit.cluster.topic(visit.topic), visit.required_number("partitions")
+    warnings = await losses_of_change(visit.cluster, topic, AlterTopicSettings(), partitions=total)
+    return _change_form(visit, "add", "partitions", ("partitions",), warnings)
 
 
 @section.action("/topics/{topic}/partitions")
 async def add_partitions(visit: Visit) -> Done:
     total = visit.required_number("partitions")
+    await _refuse_unconfirmed_losses(visit, AlterTopicSettings(), partitions=total)
     await visit.cluster.admin.add_partitions(visit.topic, total)
     return Done(
         f"Topic {visit.topic} now has {plural(total, 'partition')}.", topic_url(visit.topic, "partitions")
     )
+
+
+def _setting_change(visit: Visit) -> AlterTopicSettings:
+    name, value = visit.required("setting"), visit.text("value").strip()
+    if value:
+        return AlterTopicSettings(name=visit.topic, set={name: value})
+    return AlterTopicSettings(name=visit.topic, unset=[name])
+
+
+def _change_form(visit: Visit, dialog: str, tab: str, fields: Sequence[str], warnings: list[str]) -> Response:
+    values = {name: visit.text(name) for name in fields}
+    action = topic_url(visit.topic, tab)
+    return HTMLResponse(
+        visit.render("parts/change_plan.html", dialog=dialog, action=action, fields=values, warnings=warnings)
+    )
+
+
+async def _refuse_unconfirmed_losses(
+    visit: Visit, change: AlterTopicSettings, *, partitions: int | None = None
+) -> None:
+    if visit.text("confirmed"):
+        return
+    topic = await visit.cluster.topic(visit.topic)
+    if losses := await losses_of_change(visit.cluster, topic, change, partitions=partitions):
+        raise CommandError(f"{' '.join(losses)} Nothing was changed; open the dialog again", ExitCode.USAGE)
 
 
 @section.route("GET", "/topics/{topic}/empty")

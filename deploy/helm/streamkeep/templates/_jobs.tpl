@@ -79,6 +79,7 @@ acls:
   "prune" (.Values.prune | default false)
   "tier_url" (.Values.tier.enabled | ternary .Values.tier.url "")
   "settings" $settings
+  "confirm_topic_changes" (.Values.confirmTopicChanges | default false)
   "topics" $topics) -}}
 {{- end -}}
 

@@ -3,7 +3,6 @@
 import pytest
 
 from streamctl.console.definitions import settings_of, topics_of
-from streamctl.console.retention import shortening_warnings
 from streamkeep.connect.settings.definition import Definition
 
 
@@ -54,16 +53,3 @@ def test_a_connectors_topics_include_those_of_a_pattern_or_a_prefix():
     assert list(topics_of(Definition(name="a", connector="postgres"), ["a.public.t", "ab"], [])) == [
         "a.public.t"
     ]
-
-
-@pytest.mark.parametrize(
-    ("name", "longer", "shorter"),
-    [
-        ("retention_ms", "1000", "7"),
-        ("retention_bytes", "-1", "0"),
-        ("cleanup_policy", "compact", "compact,delete"),
-    ],
-)
-def test_only_a_change_that_keeps_less_is_questioned(name, longer, shorter):
-    assert shortening_warnings(name, longer, shorter)
-    assert not shortening_warnings(name, shorter, longer) + shortening_warnings(name, shorter, shorter)

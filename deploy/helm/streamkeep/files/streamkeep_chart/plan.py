@@ -74,6 +74,7 @@ class Plan:
     tier_url: str
     settings: dict[str, dict[str, str]]
     topics: dict[str, dict[str, Any]]
+    confirm_topic_changes: bool
 
     @classmethod
     def parse(cls, text: str) -> Plan:

@@ -50,7 +50,10 @@ async def provision(
     failures += await _run_all((*_bucket(plan), *_membership(plan, cluster)), environment, pruner)
     # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
     if plan.topics and not await _apply_topics(plan, environment):
-        failures.append("streamctl topic apply failed; its error is above")
+        failures.append(
+            "streamctl topic apply failed; its error is above. Where it asks for --yes, upgrade once with "
+            "--set confirmTopicChanges=true"
+        )
     failures += await quorum_faults(plan, environment)
     if not unclaimed:
         failures += await pruner.finish(is_all_added=not failures)
@@ -211,7 +214,8 @@ async def _apply_topics(plan: Plan, environment: Mapping[str, str]) -> bool:
             await asyncio.sleep(RETRY_S)
     with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as topics:
         print(_topics_file(plan), file=topics, flush=True)
-        return await streamctl(["topic", "apply", topics.name, TIMEOUT], environment)
+        yes = ["--yes"] if plan.confirm_topic_changes else []
+        return await streamctl(["topic", "apply", topics.name, *yes, TIMEOUT], environment)
 
 
 async def has_topic_defaults(plan: Plan, environment: Mapping[str, str]) -> bool:
