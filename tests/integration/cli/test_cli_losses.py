@@ -1,6 +1,6 @@
 """No command and no form deletes or strands stored records through a setting without asking."""
 
-import time
+from datetime import UTC, datetime
 
 import pytest
 
@@ -21,7 +21,7 @@ def cluster():
 
 def filled(cluster, settings, *, days_old=2):
     topic = cluster.topic(partitions=1, settings=settings)
-    written_ms = round((time.time() - days_old * 86_400) * 1_000)
+    written_ms = round((datetime.now(UTC).timestamp() - days_old * 86_400) * 1_000)
     with blocking.Producer(cluster.bootstrap) as producer:
         producer.send_many(topic, [b"value"] * 9, keys=[b"key"] * 9, timestamps_ms=written_ms).result()
     return topic
