@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 
-from streamkeep_common.errors import InvalidRequestError, UnsupportedFeatureError
-from streamkeep_common.image.features import PACE_FEATURE_LEVEL
+from streamkeep_common.errors import InvalidRequestError
 from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 from streamkeep_proto.v1.queues_pb2 import QueueRate
 
@@ -37,18 +36,8 @@ def is_valid_rate(jobs: int, period_ms: int) -> bool:
     return 1 <= jobs <= MAX_RATE_JOBS and UNITS_MS["s"] <= period_ms <= UNITS_MS["d"]
 
 
-def check_pace_level(feature_level: int) -> None:
-    """Raise unless queues can have rates at this feature level."""
-    if feature_level < PACE_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"a queue's rate needs feature level {PACE_FEATURE_LEVEL}, and the cluster is at {feature_level}",
-            advice="Upgrade the servers, and raise the level with `streamctl cluster upgrade`.",
-        )
-
-
-def check_rate(rate: QueueRate, feature_level: int) -> None:
+def check_rate(rate: QueueRate) -> None:
     """Raise unless a queue can be given this rate, in which 0 jobs stand for no limit."""
-    check_pace_level(feature_level)
     if rate.jobs and not is_valid_rate(rate.jobs, rate.period_ms):
         raise InvalidRequestError(f"a rate is {_RANGE}, not {rate.jobs} in {rate.period_ms} ms")
 

@@ -34,8 +34,7 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.holds import may_retain_for
-from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
@@ -112,7 +111,7 @@ def offset_record(item: PartitionOffset, now_ms: int, period: int = 0) -> Offset
 def mirror_period(image: ClusterImage, topic_id: bytes) -> int:
     """Return a number that identifies the time since a topic became a mirror, or 0 if it is not one."""
     topic = image.topics.get(topic_id)
-    if topic is None or topic.mirror is None or image.feature_level < RECOVERY_FEATURE_LEVEL:
+    if topic is None or topic.mirror is None:
         return 0
     return topic.mirror.generation + 1 if topic.mirror.state in MIRROR_STATES else 0
 
@@ -269,8 +268,6 @@ def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffs
             f"cannot commit offset {item.offset} with leader epoch {item.leader_epoch}: "
             "neither may be negative"
         )
-    if item.is_epoch_zero and image.feature_level < KAFKA_ADMIN_FEATURE_LEVEL:
-        raise InvalidRequestError(f"is_epoch_zero needs feature level {KAFKA_ADMIN_FEATURE_LEVEL}")
     if len(item.metadata.encode()) > MAX_OFFSET_METADATA_BYTES:
         raise OffsetMetadataTooLargeError(
             f"offset metadata is {len(item.metadata.encode())} bytes, more than {MAX_OFFSET_METADATA_BYTES}"

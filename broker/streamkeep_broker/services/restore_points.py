@@ -31,10 +31,9 @@ from streamkeep_common.errors import (
     RestorePointUnavailableError,
     StreamkeepError,
     UnknownTopicError,
-    UnsupportedFeatureError,
     raise_if_error,
 )
-from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import MAX_GROUP_NAME, MIB
 from streamkeep_common.packed_queues import pieces_in
 from streamkeep_common.queues import DEAD_LETTERS
@@ -77,7 +76,6 @@ MAX_QUEUE_STATES_BYTES = 2 * MIB
 """How much the whole states of one broker's work queues may add to a restore point."""
 MAX_PACKED_POINT_BYTES = 8 * MIB
 """The size up to which a response is filled with pieces of packed queues. The caller asks again for more."""
-_NEEDS_NEWER_LINK = "it is a share group, which this release of the link cannot copy; upgrade the link"
 
 T = TypeVar("T")
 
@@ -121,10 +119,6 @@ class RestorePointsService:
         """
         if any(each not in self._peers.image.topics for each in request.topic_ids):
             await self._update_metadata()
-        if (level := self._peers.image.feature_level) < MIRROR_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(
-                f"restore points need feature level {MIRROR_FEATURE_LEVEL}, but the cluster is at {level}"
-            )
         _group_matcher(request.groups)
         _group_matcher(request.exclude_groups)
         for hold_ms in HOLDS_MS[:-1]:
@@ -330,13 +324,7 @@ class _Attempt:
         shares = sorted({each.queue.share_group for each in groups} - {""})
         configs = {name: GroupConfigs(group=name) for name in shares}
         configs |= {found.group: found for each in responses for found in each.configs}
-        return RestorePoint(
-            groups=groups,
-            configs=[configs[name] for name in sorted(configs)],
-            unread_groups={}
-            if self._request.knows_share_groups
-            else dict.fromkeys(shares, _NEEDS_NEWER_LINK),
-        )
+        return RestorePoint(groups=groups, configs=[configs[name] for name in sorted(configs)])
 
     async def _list(
         self, position: OffsetPosition.ValueType, isolation: IsolationLevel.ValueType

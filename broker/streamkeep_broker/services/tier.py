@@ -11,8 +11,7 @@ from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.planning import pending_bytes
 from streamkeep_broker.tier.state import ONLY_ON_DISK, TierState
 from streamkeep_broker.tier.tiers import Tiers
-from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnsupportedFeatureError, to_proto
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
 from streamkeep_common.methods import DESCRIBE_UPLOADS, REPAIR_UPLOADS, TIER_SERVICE, UPLOAD_NOW
 from streamkeep_common.seams import CallInfo, RpcError, Service, Status
 from streamkeep_proto.v1.tier_pb2 import (
@@ -101,8 +100,6 @@ class TierService:
 
     def _repair(self, request: RepairUploadsRequest, target: RepairTarget) -> RepairedUploads:
         try:
-            if self._tiers.image().feature_level < BUCKET_RECOVERY_FEATURE_LEVEL:
-                raise UnsupportedFeatureError(f"a repair needs feature level {BUCKET_RECOVERY_FEATURE_LEVEL}")
             partition = self._partitions.find(target.topic_id, target.partition)
             partition.check_leads(0)
         except StreamkeepError as error:

@@ -32,7 +32,6 @@ from streamkeep_broker.tier.store import Store
 from streamkeep_broker.tier.uploading import Upload
 from streamkeep_common.errors import StreamkeepError, UnavailableError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.mirroring import without_skipped
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams import Clock
@@ -219,7 +218,7 @@ class Uploader:
         parts: Sequence[Part] = ()
         if plan is None or not plan.starts_over:
             covered = await tier.remote.wait_for(tier.remote.manifest)
-            if covered.objects and self.image().feature_level >= BUCKET_RECOVERY_FEATURE_LEVEL:
+            if covered.objects:
                 stored = await tier.remote.wait_for(tier.remote.stored)
                 parts = [each for each in stored.parts if each.end_offset <= covered.end_offset]
             plan = _plan(tier)
@@ -366,7 +365,7 @@ class Uploader:
         """Replace all of the pointer's objects with the leader's log.
 
         If a follower lacks the start of that log, the pointer is never empty in between. Otherwise that
-        follower could not lead or, below feature level 17, would delete those records.
+        follower could not lead.
         """
         pointer, needed = tier.pointer, tier.on_all_disks_from
         start_offset = max(tier.log.log_start_offset, pointer.start_offset)

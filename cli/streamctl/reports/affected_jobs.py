@@ -33,10 +33,10 @@ RECOUNTS, RECOUNT_S = 10, 0.25
 
 
 class Affected(NamedTuple):
-    """The unfinished jobs before an offset and the finished ones from it on, which are None if unknown."""
+    """The unfinished jobs before an offset and the finished ones from it on."""
 
-    unfinished: int | None
-    finished: int | None
+    unfinished: int
+    finished: int
     is_estimate: bool = False
 
 
@@ -47,15 +47,12 @@ async def affected_at(cluster: Cluster, queue: str, offsets: Mapping[int, int]) 
         if any(each.is_estimate for each in counts):
             await asyncio.sleep(RECOUNT_S)
             counts = await count_jobs(cluster.client, queue, offsets)
-    known = {it.partition: Affected(it.unfinished_before, it.finished_from, it.is_estimate) for it in counts}
-    return {each: known.get(each, Affected(None, None)) for each in offsets}
+    return {it.partition: Affected(it.unfinished_before, it.finished_from, it.is_estimate) for it in counts}
 
 
-def amount(counts: Sequence[int | None], noun: str, qualifier: str = "") -> str:
-    """Return the sum of the counts with its noun, or "" if it is known to be 0."""
-    if None in counts:
-        return f"an unknown number of {noun}s (brokers of 0.6.0 and earlier cannot count them)"
-    return qualifier + counted(total, noun) if (total := sum(filter(None, counts))) else ""
+def amount(counts: Sequence[int], noun: str, qualifier: str = "") -> str:
+    """Return the sum of the counts with its noun, or "" if it is 0."""
+    return qualifier + counted(total, noun) if (total := sum(counts)) else ""
 
 
 def unfinished_amount(affected: Collection[Affected], noun: str = "unfinished job") -> str:
@@ -109,7 +106,7 @@ async def _named_readers(cluster: Cluster, topics: Collection[str]) -> list[str]
         described = await cluster.admin.describe_topics(sorted(topics)) if topics else []
     except StreamkeepError as error:
         return [f"The deletion may drop what the readers in retain_for need, which was not checked: {error}"]
-    policies = {each.name: Policy.of(each, can_name=True) for each in described}
+    policies = {each.name: Policy.of(each) for each in described}
     if not (retaining := [each for each in described if policies[each.name].named]):
         return []
     try:
@@ -150,7 +147,7 @@ async def letters_to_discard(cluster: Cluster, queue: str, until: int | None) ->
     if until is None or not dead:
         return counted(dead, "dead letter")
     before = (await affected_at(cluster, queue, {DEAD_LETTERS: until}))[DEAD_LETTERS].unfinished
-    return f"up to {counted(dead if before is None else min(dead, before), 'dead letter')}"
+    return f"up to {counted(min(dead, before), 'dead letter')}"
 
 
 async def _queues(cluster: Cluster, groups: Collection[str] | None = None) -> FoundQueues:

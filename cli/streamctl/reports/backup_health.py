@@ -51,7 +51,7 @@ def backup_problems(status: TierStatus, topics: Sequence[TopicInfo]) -> Iterator
     skipped = {each.name for each in topics}.difference(each.name for each in own)
     if not _has_records_to_lose(status, untiered, skipped):
         return
-    # An older client, or one that names its topics, makes backups without reporting its attempts.
+    # A client that names its topics makes backups without reporting its attempts.
     is_latest = (status.last_attempt_ms or 0) >= (status.last_backup_ms or 0)
     values = {"last": last_backup_text(status), "blocking": _blocking_text(untiered)}
     if status.last_attempt == "failed" and is_latest:

@@ -141,8 +141,6 @@ def _in_queue(reset: Reset, jobs: Affected, info: QueueInfo, target: Target) -> 
         return replace(reset, jobs=Affected(0, 0), method="leave")
     if not target.keeps_unfinished:
         return replace(reset, jobs=jobs)
-    if jobs.unfinished is None:
-        raise CommandError("keeping unfinished jobs needs brokers of 0.7.0 or later; upgrade them first")
     read = (it.read_offset for it in info.partitions if it.partition == reset.topic_partition.partition)
     return replace(reset, after=min([reset.after, *read]), jobs=jobs._replace(unfinished=0), method="rewind")
 

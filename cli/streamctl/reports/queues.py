@@ -230,7 +230,7 @@ def queue_fields(view: QueueView) -> dict[str, object]:
         "partitions": [_partition_fields(each) for each in info.partitions],
         "expired": info.expired,
         "superseded": info.superseded,
-        **{name: _total(info, name) for name in TOTALS},
+        **{name: getattr(info, name) for name in TOTALS},
         "members": [_worker_fields(each) for each in info.members],
         "overdue": info.overdue if info.HasField("overdue") else None,
         "overdue_ms": info.overdue_ms if info.HasField("overdue") else None,
@@ -269,18 +269,13 @@ def definition_table(info: QueueInfo) -> Table:
     definition = info.definition
     delay = duration_text(definition.delay_ms) if definition.HasField("delay_ms") else None
     row = ("key" if definition.orders_by_key else None, delay, definition.dead_letters)
-    totals = (info.expired, info.superseded, *(_total(info, name) for name in TOTALS))
+    totals = (info.expired, info.superseded, *(getattr(info, name) for name in TOTALS))
     columns = ("EXPIRED", "SUPERSEDED", *map(str.upper, TOTALS))
     if definition.share_group:
         return Table(("SHARE GROUP", *columns), [(definition.share_group, *totals)])
     if rate := rate_of(info):
         return Table(("ORDER", "DELAY", "DEAD LETTERS", "RATE", *columns), [(*row, rate, *totals)])
     return Table(("ORDER", "DELAY", "DEAD LETTERS", *columns), [(*row, *totals)])
-
-
-def _total(info: QueueInfo, name: str) -> int | None:
-    """Return a count that the queue keeps only from feature level 11 on."""
-    return getattr(info, name) if info.HasField(name) else None  # type: ignore[arg-type]
 
 
 def workers_table(info: QueueInfo) -> Table:

@@ -94,7 +94,7 @@ async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
 
 async def holders_of(cluster: Cluster, topic: TopicInfo) -> list[Reader]:
     """Return what each name in the topic's `retain_for` keeps."""
-    policy = Policy.of(topic, can_name=True)
+    policy = Policy.of(topic)
     try:
         return await survey(cluster, [topic], only_named=True) if policy.named else []
     except StreamkeepError as error:

@@ -117,7 +117,7 @@ from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, GROUPS_FEAT
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.progress import OnProgress, ignore_progress
-from streamkeep_common.queue_pace import check_rate, parse_rate
+from streamkeep_common.queue_pace import parse_rate
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.queues import queue_definition
 from streamkeep_common.retry import RetryPolicy, call_with_retries
@@ -895,23 +895,16 @@ class ClusterAdmin:
         A `rate` is set as by `set_queue_rate`, even if the queue exists.
         """
         definition = queue_definition(queue, topic, order=order, delay_ms=delay_ms, dead_letters=dead_letters)
-        limit = None if rate is None else await self._queue_rate(rate)
+        limit = None if rate is None else parse_rate(rate)
         found = await self.describe_topic(topic)
         await queues.create_queue(self._client, queue, definition, found, start, rate=limit)
 
     async def set_queue_rate(self, queue: str, rate: str | None) -> None:
         """Limit how many jobs start across all the queue's workers, retries included, to a rate such as
         "10/s", "500/m" or "1/5s". None removes the limit. Workers may be running.
-
-        Raises UnsupportedFeatureError below feature level 25.
         """
-        request = AlterQueueRequest(queue=queue, rate=await self._queue_rate(rate))
+        request = AlterQueueRequest(queue=queue, rate=QueueRate() if rate is None else parse_rate(rate))
         await queues.alter_queue(self._client, request)
-
-    async def _queue_rate(self, text: str | None) -> QueueRate:
-        rate = QueueRate() if text is None else parse_rate(text)
-        check_rate(rate, (await self.describe_cluster()).feature_level)  # An older broker would ignore it.
-        return rate
 
     async def redefine_queue(
         self,

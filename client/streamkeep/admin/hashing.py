@@ -13,7 +13,7 @@ from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1.replication_pb2 import HashProgress, HashReplica, HashReplicasRequest, ReplicaHash
 
 HASH_TIMEOUT_S = 300.0
-"""How long a hash may make no progress, unless the request timeout is longer. Older brokers report none."""
+"""How long a hash may make no progress, unless the request timeout is longer."""
 
 POLL_S = 1.0
 _UNLIMITED_S = 7 * 86_400.0

@@ -13,8 +13,7 @@ from streamkeep._cluster.advice import raise_advised
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep_common import methods
-from streamkeep_common.errors import UnsupportedFeatureError, raise_if_error
-from streamkeep_common.image import MIRROR_FEATURE_LEVEL
+from streamkeep_common.errors import raise_if_error
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -23,7 +22,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicSettings,
     AlterTopicSettingsRequest,
     CreateTopicsRequest,
-    DescribeClusterRequest,
     MirrorChange,
     NewTopic,
     PartitionCount,
@@ -51,18 +49,8 @@ async def create_mirror(client: Client, topic: NewTopic) -> TopicOutcome:
     """Create a topic that is a mirror (a read-only copy of another cluster's topic) from the start, as
     `topic.mirror` describes.
 
-    Raises TopicExistsError if the name is taken, and UnsupportedFeatureError if the cluster's feature level
-    is too low for mirroring.
+    Raises TopicExistsError if the name is taken.
     """
-    # An older coordinator would ignore `topic.mirror` and create a writable topic.
-    cluster = await client.coordinators.ask(
-        Target.ACTIVE, methods.DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=client.request_timeout_s
-    )
-    if cluster.feature_level < MIRROR_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"mirroring needs feature level {MIRROR_FEATURE_LEVEL}, and the cluster is at "
-            f"{cluster.feature_level}: raise it with `streamctl cluster upgrade`"
-        )
     topic = copy(topic)
     topic.topic_id = topic.topic_id or client.rng.randbytes(ID_BYTES)
     return await _change_topic(client, methods.CREATE_TOPICS, CreateTopicsRequest(topics=[topic]))

@@ -18,7 +18,6 @@ from streamkeep_common.errors import (
     StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
-    UnsupportedFeatureError,
 )
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -63,14 +62,7 @@ async def create_queue(
 async def redefine_queue(client: Client, queue: str, definition: QueueDefinition, topic: TopicInfo) -> None:
     letters = await earlier_letters(client, definition.dead_letters)
     wanted = JoinQueue(definition=definition, topic_id=topic.topic_id, earlier_letters=letters)
-    try:
-        await alter_queue(client, AlterQueueRequest(queue=queue, redefine=wanted))
-    except InvalidRequestError as error:
-        if "no queue operation" not in error.message:  # This is how an older broker refuses it.
-            raise
-        raise UnsupportedFeatureError(
-            "changing a queue's definition needs brokers of 0.5.0 or later", advice="Upgrade them first."
-        ) from None
+    await alter_queue(client, AlterQueueRequest(queue=queue, redefine=wanted))
 
 
 async def existing_queue(client: Client, queue: str) -> QueueInfo | None:
@@ -79,7 +71,7 @@ async def existing_queue(client: Client, queue: str) -> QueueInfo | None:
         return await describe_queue(client, queue)
     except UnknownGroupError:
         return None
-    except (AuthorizationFailedError, UnsupportedFeatureError):  # Creating the queue reports these better.
+    except AuthorizationFailedError:  # Creating the queue reports this better.
         return QueueInfo()
 
 
@@ -116,7 +108,7 @@ async def describe_queue(client: Client, queue: str) -> QueueInfo:
 
 
 async def count_jobs(client: Client, queue: str, offsets: Mapping[int, int]) -> list[JobCount]:
-    """Count the jobs on both sides of an offset in each partition. A host that cannot gives no counts."""
+    """Count the jobs on both sides of an offset in each partition."""
     host, request = _existing_host(client, queue), DescribeQueueRequest(queue=queue, count_at=offsets)
     return list((await host.call(methods.DESCRIBE_QUEUE, request, timeout_s=client.request_timeout_s)).counts)
 

@@ -8,7 +8,7 @@ from streamkeep._program.user_values import whole_number
 from streamkeep_common.errors import (
     InvalidSettingError,
 )
-from streamkeep_common.settings.topic import LOCAL_SETTINGS, RETAIN_FOR
+from streamkeep_common.settings.topic import LOCAL_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicSetting
 from streamkeep_proto.v1.settings_pb2 import (
     FROM_CLUSTER,
@@ -59,12 +59,8 @@ def overrides_in(topic: TopicInfo) -> dict[str, str]:
 
 
 def chosen_settings(topic: TopicInfo) -> dict[str, str]:
-    """Return the values that are not built in, except an empty `retain_for`, which older clusters refuse."""
-    return {
-        it.name: it.value
-        for it in topic.settings
-        if not it.is_default and (it.value or it.name != RETAIN_FOR)
-    }
+    """Return the values that are not built in."""
+    return {it.name: it.value for it in topic.settings if not it.is_default}
 
 
 def carried_settings(topic: TopicInfo) -> dict[str, str]:

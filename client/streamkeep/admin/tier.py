@@ -20,14 +20,8 @@ from streamkeep_common.errors import (
     AuthorizationFailedError,
     InvalidRequestError,
     StreamkeepError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.findings import Finding, Kind, Severity
-from streamkeep_common.image.features import (
-    BACKUP_HEALTH_FEATURE_LEVEL,
-    BUCKET_RECOVERY_FEATURE_LEVEL,
-    TIER_FEATURE_LEVEL,
-)
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.tier.names import new_token
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -50,12 +44,6 @@ DELAY_SHORTENED = Kind(
     Severity.WARNING,
     "the shorter delete delay also applies to the existing backups and deleted topics, so those that are "
     "older can no longer be restored; `streamctl backup copy URL DESTINATION` keeps a backup for longer",
-)
-INTERVAL_NOT_STORED = Kind(
-    "interval-not-stored",
-    Severity.WARNING,
-    "the backup interval needs feature level {level}, so health cannot tell yet if backups have never run; "
-    "give it again after `streamctl cluster upgrade`",
 )
 
 
@@ -96,10 +84,7 @@ class TierAdmin(ClusterAdmin):
             if has_restorable and delete_delay_ms < before.store.delete_delay_ms:
                 report.details.append(DELAY_SHORTENED())
         if backup_interval_ms is not None:
-            if (await self.describe_cluster()).feature_level >= BACKUP_HEALTH_FEATURE_LEVEL:
-                request.backup_interval_ms = backup_interval_ms
-            else:  # A script that sets a cluster up may run before the upgrade is finished.
-                report.details.append(INTERVAL_NOT_STORED(level=BACKUP_HEALTH_FEATURE_LEVEL))
+            request.backup_interval_ms = backup_interval_ms
         if lost:
             report.details += await self._lose(request, validate_only=validate_only, timeout_ms=timeout_ms)
         else:
@@ -118,7 +103,7 @@ class TierAdmin(ClusterAdmin):
         No other cluster with the same id may still be using it. Returns when the tiered partitions that have
         a leader take writes again. Raises InvalidRequestError if the cluster has chosen otherwise.
         """
-        request = await self._add_choice(EnableTierRequest(), BUCKET_ADOPTED)
+        request = self._add_choice(EnableTierRequest(), BUCKET_ADOPTED)
         await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
 
     async def ignore_bucket(self, *, validate_only: bool = False, timeout_ms: int | None = None) -> None:
@@ -126,7 +111,7 @@ class TierAdmin(ClusterAdmin):
 
         The leaders then copy there the records that their disks lack. Nothing in the old folder is changed.
         """
-        request = await self._add_choice(EnableTierRequest(), BUCKET_IGNORED)
+        request = self._add_choice(EnableTierRequest(), BUCKET_IGNORED)
         await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
 
     async def repair_tier(
@@ -146,7 +131,6 @@ class TierAdmin(ClusterAdmin):
         only its partitions are then repaired. Raises TimedOutError if leaders keep failing for `timeout_ms`.
         `on_progress` gets the number of finished partitions, and their total.
         """
-        await self._check_recovery_level()
         status = await self.describe_tier(topics)
         if status.is_held:
             raise InvalidRequestError(status.bucket_problems[0], advice="Then run the repair.")
@@ -164,7 +148,7 @@ class TierAdmin(ClusterAdmin):
         self, request: EnableTierRequest, *, validate_only: bool, timeout_ms: int | None
     ) -> list[Finding]:
         """Replace a lost bucket, and return what is gone. As in a repair, leaders give up nothing else."""
-        await self._add_choice(request, BUCKET_LOST)
+        self._add_choice(request, BUCKET_LOST)
         partitions = (await self.describe_tier()).partitions
         topics = await self._describe(sorted({each.topic for each in partitions}))
         found = list(only_in_bucket(partitions, topics))
@@ -180,19 +164,9 @@ class TierAdmin(ClusterAdmin):
         """Finding them takes a consumer of compacted topics, so the public `Admin` does that."""
         return []
 
-    async def _add_choice(
-        self, request: EnableTierRequest, choice: BucketChoice.ValueType
-    ) -> EnableTierRequest:
-        await self._check_recovery_level()
+    def _add_choice(self, request: EnableTierRequest, choice: BucketChoice.ValueType) -> EnableTierRequest:
         request.choice, request.folder_token = choice, new_token(self._client.rng)
         return request
-
-    async def _check_recovery_level(self) -> None:
-        if (level := (await self.describe_cluster()).feature_level) < BUCKET_RECOVERY_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(
-                f"this needs feature level {BUCKET_RECOVERY_FEATURE_LEVEL}, and the cluster is at {level}: "
-                "raise it with `streamctl cluster upgrade`"
-            )
 
     async def _change_bucket(
         self,
@@ -264,9 +238,6 @@ class TierAdmin(ClusterAdmin):
             await bucket.close()
 
     async def _describe_tier(self, names: Sequence[str], *, all_topics: bool) -> DescribeTierResponse:
-        cluster = await self.describe_cluster()
-        if cluster.feature_level < TIER_FEATURE_LEVEL:  # The coordinators may not know the request.
-            return DescribeTierResponse(cluster_id=cluster.cluster_id)
         request = DescribeTierRequest(names=names, all_topics=all_topics)
         described = await self._ask(Target.ANY, methods.DESCRIBE_TIER, request)
         for topic in described.topics:
@@ -281,7 +252,7 @@ class TierAdmin(ClusterAdmin):
 
     async def _tier_status(self, described: DescribeTierResponse, topic_ids: Sequence[bytes]) -> TierStatus:
         cluster = await self.describe_cluster()
-        may_have_lost_it = cluster.cluster_epoch > 1 and cluster.feature_level >= TIER_FEATURE_LEVEL
+        may_have_lost_it = cluster.cluster_epoch > 1
         if not described.store.url and not may_have_lost_it:
             return tier_status(described, {})
         request = DescribeUploadsRequest(topic_ids=topic_ids)

@@ -12,8 +12,7 @@ from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep._cluster.routing import Item
 from streamkeep_common import methods
-from streamkeep_common.errors import AuthorizationFailedError, UnsupportedFeatureError, raise_if_error
-from streamkeep_common.image.features import USER_EXPORT_FEATURE_LEVEL
+from streamkeep_common.errors import AuthorizationFailedError, raise_if_error
 from streamkeep_common.seams.network import UnaryMethod
 from streamkeep_proto.v1.authorization_pb2 import (
     ExportUsersRequest,
@@ -22,7 +21,6 @@ from streamkeep_proto.v1.authorization_pb2 import (
     UserImport,
     UserOutcome,
 )
-from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterRequest
 from streamkeep_proto.v1.metadata_pb2 import UserRecord
 
 USERS_AT_A_TIME = 1_000
@@ -59,7 +57,6 @@ class ImportedUsers:
 
 async def export_users(client: Client, *, timeout_s: float) -> ExportedUsers:
     """Return all users with their verifiers, except for super users."""
-    await _check_level(client, "exporting", timeout_s)
     exported, request = ExportedUsers(), ExportUsersRequest()
     while True:
         try:
@@ -77,8 +74,6 @@ async def import_users(
     client: Client, users: Sequence[UserImport], *, validate_only: bool = False, timeout_s: float
 ) -> dict[str, UserOutcome.ValueType]:
     """Store or delete users, and return the outcome for each name."""
-    if users:
-        await _check_level(client, "importing", timeout_s)
     outcomes: dict[str, UserOutcome.ValueType] = {}
     for start in range(0, len(users), USERS_AT_A_TIME):
         part = users[start : start + USERS_AT_A_TIME]
@@ -89,24 +84,9 @@ async def import_users(
 
 
 async def password_ids(client: Client) -> dict[str, bytes]:
-    """Return the id of each user's password, which is empty if the coordinator's release has none."""
+    """Return the id of each user's password."""
     listed = await _ask(client, Target.ANY, methods.LIST_USERS, ListUsersRequest(), client.request_timeout_s)
-    ids = dict.fromkeys(listed.names, b"")
-    ids.update(zip(listed.names, (each.password_id for each in listed.mechanisms), strict=False))
-    return ids
-
-
-async def _check_level(client: Client, action: str, timeout_s: float) -> None:
-    """Refuse here, because a coordinator of an older release does not know the request."""
-    cluster = await client.coordinators.ask(
-        Target.ANY, methods.DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=timeout_s
-    )
-    if cluster.feature_level < USER_EXPORT_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"{action} users needs feature level {USER_EXPORT_FEATURE_LEVEL}, and the cluster is at "
-            f"{cluster.feature_level}",
-            advice="Upgrade its servers, and run `streamctl cluster upgrade`.",
-        )
+    return dict(zip(listed.names, (each.password_id for each in listed.mechanisms), strict=True))
 
 
 async def _ask(client: Client, target: Target, method: UnaryMethod[Q, R], request: Q, timeout_s: float) -> R:

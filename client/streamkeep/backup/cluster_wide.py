@@ -21,7 +21,6 @@ from streamkeep_common.errors import (
     InvalidSettingError,
     StreamkeepError,
     UnknownSettingError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.image.access import acl_from_record, quota_from_record
 from streamkeep_proto.v1.metadata_pb2 import AclRecord
@@ -31,7 +30,6 @@ _REFUSALS: Final = (
     InvalidRequestError,
     InvalidSettingError,
     UnknownSettingError,
-    UnsupportedFeatureError,
 )
 
 
@@ -83,7 +81,7 @@ class ClusterWide:
         report.acls = await self._add_acls(stored.acls, dry_run=dry_run)
         try:
             report.acls += await self._add_acls(stored.export_acls, dry_run=dry_run)
-        except (AuthorizationFailedError, UnsupportedFeatureError) as error:
+        except AuthorizationFailedError as error:
             report.details += [findings.EXPORT_ACLS_LEFT(why=error.message)] if dry_run else []
         limited = {(it.principal, it.client_id) for it in await admin.list_quotas()} if quotas else set()
         added = [each for each in quotas if (each.principal, each.client_id) not in limited]

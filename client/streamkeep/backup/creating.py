@@ -35,7 +35,6 @@ from streamkeep_common.errors import (
     AuthorizationFailedError,
     StreamkeepError,
     UnknownTopicError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.findings import listed
 from streamkeep_common.image.access import acl_to_record, quota_to_record
@@ -449,7 +448,7 @@ class _Creation:
         try:
             if self._has_users:
                 backup.verifiers.extend((await admin_of(self._client).export_users()).users)
-        except (AuthorizationFailedError, UnsupportedFeatureError) as error:
+        except AuthorizationFailedError as error:
             backup.warnings.append(f"the backup lacks the users' passwords: {error.message}. {error.advice}")
 
     async def _check_for_lost_cluster(self, backup: StoredBackup, folder: str) -> None:

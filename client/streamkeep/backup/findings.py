@@ -169,8 +169,8 @@ RETENTION_HELD: Final = Kind(
 SETTINGS_UNCHECKED: Final = Kind(
     "settings-unchecked",
     _WARNING,
-    "{topics} were backed up during the hold of a recovery or a rebuild, which they keep from feature level "
-    "17 on; correct their settings, and then run `streamctl backup apply-retention`",
+    "{topics} were backed up during the hold of a recovery or a rebuild, which they keep; correct "
+    "their settings, and then run `streamctl backup apply-retention`",
 )
 TOO_OLD: Final = Kind(
     "deletes-by-age", _WARNING, "retention_ms deletes up to {count} records of {topic}: {ranges}"
@@ -249,12 +249,6 @@ QUEUE_INEXACT: Final = Kind(
 QUEUE_PARTIAL: Final = replace(
     QUEUE_INEXACT,
     template="queue {group} does not get its whole state, so up to {jobs} finished jobs may run again",
-)
-QUEUE_UNLIMITED: Final = Kind(
-    "queue-unlimited",
-    _WARNING,
-    "the queues {groups} lose their rate limit, because the cluster's feature level is too low for it; "
-    "before you start their workers, run `streamctl cluster upgrade` and `streamctl queue alter --rate`",
 )
 CONFIGS_KEPT: Final = Kind(
     "group-configs-kept",

@@ -124,5 +124,4 @@ async def set_groups(client: Client, point: RestorePoint, topics: Sequence[Topic
             advice="The topics still cannot be used. Stop or delete these groups, and run this again.",
         )
     kept = [findings.QUEUE_INEXACT(group=each) for each in sorted(copied.kept_queues)]
-    unlimited = [findings.QUEUE_UNLIMITED(group=each) for each in sorted(copied.unlimited_queues)]
-    return [*_partial(copied.partial_queues.items()), *kept, *unlimited]
+    return [*_partial(copied.partial_queues.items()), *kept]

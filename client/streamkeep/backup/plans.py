@@ -197,17 +197,11 @@ def durability_findings(
         yield from weakenings(name, Durability(saved.replication_factor, in_sync), copy)
 
 
-def retention_findings(
-    backup: StoredBackup, names: Mapping[str, str], *, is_recorded: bool
-) -> Iterator[Finding]:
-    """Yield the command that applies the retention again, or one for each topic if it is not recorded."""
-    held = {name: it for name in sorted(names) if (it := held_retention(backup, names[name])) is not None}
-    for name, each in held.items():
-        if is_recorded:
-            command = " ".join(["streamctl backup apply-retention", *(held if len(held) <= 5 else ())])
-        else:
-            limits = (f"--set {key}={value}" for key, value in limits_of(each).items())
-            command = " ".join([f"streamctl topic alter {name}", *limits])
+def retention_findings(backup: StoredBackup, names: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield the command that applies the retention again."""
+    held = [name for name in sorted(names) if held_retention(backup, names[name]) is not None]
+    command = " ".join(["streamctl backup apply-retention", *(held if len(held) <= 5 else ())])
+    for name in held:
         yield findings.RETENTION_HELD(topic=name, command=command)
 
 

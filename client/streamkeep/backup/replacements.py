@@ -8,21 +8,12 @@ from streamkeep.backup import plans, tiers
 from streamkeep.backup.archive import Backup
 from streamkeep.backup.lineage import is_recorded, with_predecessor
 from streamkeep.backup.topics import with_records
-from streamkeep.mirror.catalog import admin_of, describe_topics
+from streamkeep.mirror.catalog import describe_topics
 from streamkeep_common import methods
-from streamkeep_common.errors import UnsupportedFeatureError, raise_if_error
-from streamkeep_common.image.features import PREDECESSORS_FEATURE_LEVEL
+from streamkeep_common.errors import raise_if_error
 from streamkeep_common.mirroring import MIRROR_STATES, is_being_restored
-from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, SetPredecessorsRequest
+from streamkeep_proto.v1.coordinator_pb2 import SetPredecessorsRequest
 from streamkeep_proto.v1.metadata_pb2 import Predecessor
-
-
-async def describe_succession(client: Client) -> DescribeTierResponse:
-    """Return the cluster's id, folder and predecessors. One that is too old for the latter gives its id."""
-    cluster = await admin_of(client).describe_cluster()
-    if cluster.feature_level < PREDECESSORS_FEATURE_LEVEL:
-        return DescribeTierResponse(cluster_id=cluster.cluster_id)
-    return await tiers.describe_tier(client)
 
 
 async def restored_backup(client: Client) -> str | None:
@@ -31,7 +22,7 @@ async def restored_backup(client: Client) -> str | None:
     for topic in mirrors.values():
         if is_being_restored(topic.mirror):
             return plans.backup_in_link(topic.mirror.link)
-    predecessors = (await describe_succession(client)).predecessors
+    predecessors = (await tiers.describe_tier(client)).predecessors
     return predecessors[-1].backup if predecessors else None
 
 
@@ -49,18 +40,13 @@ async def topics_with_data(client: Client, backup_name: str | None) -> list[str]
 async def record_predecessor(client: Client, backup: Backup, *, validate_only: bool) -> bool:
     """Record that the cluster replaces the backup's. Returns False if it is that one, or has done so already.
 
-    Raises UnsupportedFeatureError or AuthorizationFailedError.
+    Raises AuthorizationFailedError.
     """
-    own = await describe_succession(client)
+    own = await tiers.describe_tier(client)
     if own.cluster_id == backup.info.cluster_id or is_recorded(
         own.predecessors, backup.folder_name, backup.info.name
     ):
         return False
-    # An older coordinator does not have the RPC.
-    if (await admin_of(client).describe_cluster()).feature_level < PREDECESSORS_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"that needs feature level {PREDECESSORS_FEATURE_LEVEL}, which `streamctl cluster upgrade` sets"
-        )
     # With a clock that is behind, the backup itself would seem to have been made after its restore.
     replaced_ms = max(own.time_ms, backup.info.time_ms)
     replaced = Predecessor(folder=backup.folder_name, backup=backup.info.name, replaced_ms=replaced_ms)

@@ -19,7 +19,6 @@ from streamkeep.backup.choosing import Choice, choose_backup
 from streamkeep.backup.cluster_wide import ClusterWide
 from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
-from streamkeep.backup.replacements import describe_succession
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
 from streamkeep.mirror.catalog import admin_of, describe_topics, for_each, offsets_of, with_retries
 from streamkeep.mirror.durability import durability_of
@@ -32,7 +31,6 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.findings import Finding, Severity, listed, messages
 from streamkeep_common.image.access import acl_from_record
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.tier.leases import is_leased
 from streamkeep_common.tier.recovery import HELD, is_held
@@ -89,7 +87,7 @@ async def restore_backup(
     )
     existing = await describe_topics(client, lambda each: each.name in names) if names else {}
     successors = {names[new]: each for new, each in existing.items()}
-    cluster = await describe_succession(client)
+    cluster = await tiers.describe_tier(client)
     backup = await choose_backup(archive, choice, successors, cluster)
     names, latest = names or {each: each for each in backup.info.topics}, latest and backup.is_stored
     report = new_report(backup, cluster_id=cluster.cluster_id)
@@ -210,7 +208,6 @@ class _Restore:
                 new.deletion_hold.cause = HOLD_RESTORE
             self._wanted[name] = new if is_tiered else plans.without_tier(new)
         copies = await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
-        level = (await admin_of(client).describe_cluster()).feature_level
         now_ms, same = client.clock.now_ms(), [name for name in names if names[name] == name]
         renamed = set(names.values()).difference(same)
         report.details += [
@@ -218,7 +215,7 @@ class _Restore:
             *(findings.REPLACED(topic=each) for each in self._empty),
             *plans.durability_findings(stored, names, copies),
             *await units.affected_by_restore(client, self._backup, same, renamed),
-            *plans.retention_findings(stored, names, is_recorded=level >= BUCKET_RECOVERY_FEATURE_LEVEL),
+            *plans.retention_findings(stored, names),
         ]
         return pieces
 

@@ -12,7 +12,6 @@ from streamkeep.mirror.catalog import admin_of
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
-from streamkeep_common.image.features import TIER_FEATURE_LEVEL
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTierRequest, DescribeTierResponse, LeaseBackupRequest
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
 from streamkeep_proto.v1.tier_pb2 import DescribeUploadsRequest, RequestedUpload, UploadNowRequest
@@ -33,8 +32,6 @@ async def describe_tier(
 
 async def tier_url(client: Client) -> str:
     """Return the URL of the cluster's bucket, or "" if it has none."""
-    if (await admin_of(client).describe_cluster()).feature_level < TIER_FEATURE_LEVEL:
-        return ""
     return (await describe_tier(client)).store.url
 
 

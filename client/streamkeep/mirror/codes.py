@@ -142,12 +142,12 @@ Run `streamctl backup apply-retention` in the destination.
 
 HOLD_NOT_COPIED = _warning(
     "hold-not-copied",
-    "the mirrors of {topics} lack their sources' hold on deletion, which needs a current link and feature "
-    "level 17 in the destination; once promoted they obey their retention settings, so check those",
+    "the mirrors of {topics} lack their sources' hold on deletion; once promoted they obey their retention "
+    "settings, so check those",
 )
 """A mirror lacks its source's hold on deletion.
 
-Upgrade the link and the destination's feature level, or check the retention before a promotion.
+Let the link copy it, or check the retention before a promotion.
 """
 
 SCHEMAS_NOT_COPIED = _error(
@@ -359,15 +359,6 @@ GROUP_NOT_SET = _warning(
 Correct that, or exclude the group.
 """
 
-GROUP_REWOUND = _warning(
-    "group-rewound",
-    "the groups {groups} go back to the source's offsets; below feature level 11, it is unknown whether they "
-    "have committed later ones in the mirrors",
-)
-"""A cluster below feature level 11 cannot tell whether the group had committed in the mirror.
-
-Expect duplicates.
-"""
 
 GROUP_CONFIGS_KEPT = _warning(
     "group-configs-kept",
@@ -378,24 +369,15 @@ GROUP_CONFIGS_KEPT = _warning(
 Compare them with `group describe`.
 """
 
-QUEUE_UNLIMITED = _warning(
-    "queue-unlimited",
-    "the queues {groups} lose their rate limit, because the destination's feature level is too low for it; "
-    "before you start their workers, run `streamctl cluster upgrade` and `streamctl queue alter --rate`",
-)
-"""The destination is below feature level 25, so a queue loses its rate.
-
-Raise the level, and set the rate again.
-"""
 
 QUEUE_PARTIAL = _warning(
     "queue-partial",
     "queue {group} resumes at its lowest unfinished jobs in the destination, so up to {jobs} finished jobs "
-    "may run again; to copy its whole state, upgrade the link and both clusters, and their feature levels",
+    "may run again",
 )
 """The copy of a queue's state is [partial](queues.md#waiting-jobs-in-mirrors-and-backups).
 
-Upgrade, or expect jobs to run again.
+Expect jobs to run again.
 """
 
 QUEUE_KEPT = _warning(

@@ -47,7 +47,7 @@ class Postpone(Exception):  # noqa: N818 - an instruction, not an error
 class PauseQueue(Postpone):
     """Raise this in a handler to postpone its job, and have the queue hand out no job to any worker for
     `after_ms`, as after a 429 or while a service is down. Other jobs go first afterwards. The queue pauses
-    for an hour at most, and operators see the `reason`. Below feature level 25, only the job is postponed.
+    for an hour at most, and operators see the `reason`.
     """
 
 

@@ -7,15 +7,10 @@ from streamkeep import Acl, Admin
 from streamkeep.admin.users import import_users, password_ids
 from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.authorization.exposure import unblocked_by
-from streamkeep_common.errors import AuthorizationFailedError, InvalidRequestError, UnsupportedFeatureError
-from streamkeep_common.image import ClusterImage, ScramVerifier
-from streamkeep_common.image.access import acl_to_record
-from streamkeep_common.image.features import USER_EXPORT_FEATURE_LEVEL
+from streamkeep_common.errors import AuthorizationFailedError, InvalidRequestError
+from streamkeep_common.image import ScramVerifier
 from streamkeep_common.security.scram import is_password_of, make_verifier
-from streamkeep_coordinator.metadata import access
 from streamkeep_proto.v1.authorization_pb2 import (
-    AlterAclsRequest,
-    ImportUsersRequest,
     UserImport,
     UserOutcome,
 )
@@ -42,14 +37,6 @@ def test_a_rule_for_all_operations_denies_the_export_but_does_not_allow_it():
     denial = everything._replace(deny=True)
     assert (allows(everything), allows(GRANT), allows(GRANT, denial)) == (False, True, False)
     assert unblocked_by(denial, [GRANT]) == [GRANT]
-
-
-def test_the_grant_and_an_import_wait_for_the_feature_level():
-    image = ClusterImage(feature_level=USER_EXPORT_FEATURE_LEVEL - 1)
-    with pytest.raises(UnsupportedFeatureError):
-        access.alter_acls(image, AlterAclsRequest(add=[acl_to_record(GRANT)]))
-    with pytest.raises(UnsupportedFeatureError):
-        access.import_users(image, ImportUsersRequest(), super_users=())
 
 
 def test_a_password_id_does_not_depend_on_the_password():

@@ -64,15 +64,3 @@ def test_the_dialogs_count_the_jobs_that_they_drop(cluster, visitor):
     assert "drops up to 7 unfinished jobs of queue 'mail'" in counts_on("/topics/mail/settings")
     assert "drops 3 dead letters" in counts_on("/topics/mail.dead/settings")
     assert "2 dead letters" in counts_on("/queue?name=mail&letter=1")
-
-
-@pytest.mark.parametrize("rate", ["5/s", "fast"])
-def test_a_refused_rate_changes_no_definition(cluster, monkeypatch, rate):
-    cluster.create_topic(name := f"refused-{rate[0]}", partitions=1)
-    if rate == "5/s":
-        monkeypatch.setattr("streamkeep_common.queue_pace.PACE_FEATURE_LEVEL", 10**6)
-    with blocking.Admin(cluster.bootstrap) as admin:
-        admin.create_queue(name, name)
-        result = streamctl(cluster, "queue", "alter", name, "--rate", rate, "--order", "key")
-        assert result.exit_code and "rate" in result.output
-        assert not admin.describe_queue(name).definition.orders_by_key

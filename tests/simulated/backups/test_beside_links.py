@@ -1,5 +1,6 @@
 """What a restore leaves for a link to carry, and what a failover leaves for backups and for the operator."""
 
+from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.backup import apply_retention, restore_backup
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
@@ -57,8 +58,13 @@ async def test_a_recovered_source_that_is_told_to_keep_everything_is_not_taken_f
     assert said(await regions.west.admin.describe_mirror(config.name)) == []
 
 
-def test_a_destination_that_cannot_keep_a_hold_is_named(monkeypatch):
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 16)
+def test_a_mirror_that_lacks_its_sources_hold_is_named(monkeypatch):
+    async def create_without_hold(client, topic):
+        topic.ClearField("deletion_hold")
+        return await create_mirror(client, topic)
+
+    monkeypatch.setattr("streamkeep.mirror.copying.leader.create_mirror", create_without_hold)
+    monkeypatch.setattr("streamkeep.mirror.planning.hold_change", lambda _source, _mirror: None)
 
     @with_a_bucket
     async def story(world):

@@ -129,16 +129,3 @@ async def test_a_standby_expects_no_backups_of_its_mirrors_or_of_diverged_record
     assert not await warnings(world.west)
     await world.west.admin.create_topic("own", partitions=1)
     assert "own" in (await warnings(world.west))["backup-overdue"].problem
-
-
-@with_a_bucket
-async def test_nothing_new_is_stored_before_the_feature_level(world):
-    await fill(world)
-    with (
-        patch("streamkeep.admin.tier.BACKUP_HEALTH_FEATURE_LEVEL", 10**6),
-        patch("streamkeep_coordinator.metadata.tier_store.BACKUP_HEALTH_FEATURE_LEVEL", 10**6),
-    ):
-        assert [each.code for each in (await expect_backups(world)).details] == ["interval-not-stored"]
-        await world.back_up()
-    status = await world.east.admin.describe_tier()
-    assert status.last_backup_ms and (status.backup_interval_ms, status.last_attempt) == (None, None)

@@ -20,8 +20,7 @@ from streamkeep.backup import (
 )
 from streamkeep.backup.replacements import restored_backup, topics_with_data
 from streamkeep.mirror.operations.failback import failback
-from streamkeep_common.image.access import Acl, acl_to_record
-from streamkeep_common.image.features import PREDECESSORS_FEATURE_LEVEL
+from streamkeep_common.image.access import Acl
 from tests.simulated.mirror_operations.scenes import disaster, fail_over
 from tests.simulator.backups.world import with_a_bucket
 from tests.simulator.bucket import SimBucket
@@ -276,30 +275,11 @@ async def test_an_expired_backup_of_the_predecessor_does_not_outrank_partial_one
 
 
 @with_a_bucket
-async def test_the_grant_to_export_users_comes_back_but_is_not_where_release_0_7_0_looks(world):
+async def test_the_grant_to_export_users_comes_back(world):
     await world.east.admin.add_acls([EXPORT])
     await lost_cluster(world, b"a")
     assert not (await world.archive().find()).stored.acls
     assert (await world.restore()).acls == 1 and await world.west.admin.list_acls() == [EXPORT]
-
-
-def test_a_cluster_at_a_low_feature_level_gets_the_records_and_is_told_what_it_lacks(monkeypatch):
-    level = PREDECESSORS_FEATURE_LEVEL - 1
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", level)
-
-    @with_a_bucket
-    async def story(world):
-        await world.create_topic("t", 1)
-        assert "feature level" in (await world.back_up(users=True)).warnings[0]
-        backup = await world.archive().find()
-        backup.stored.export_acls.append(acl_to_record(EXPORT))
-        backup.stored.verifiers.add(name="ann")
-        await backup.store()
-        codes = {each.code for each in (await world.restore()).details}
-        assert codes >= {"history-divided", "acl-not-restored", "users-refused"}
-        assert await world.west.values("t") == [[]]
-
-    story()
 
 
 @with_a_bucket

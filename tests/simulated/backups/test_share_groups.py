@@ -7,7 +7,6 @@ import pytest
 from streamkeep._cluster.routing import group_host
 from streamkeep.admin.share_groups import alter_configs, describe_configs
 from streamkeep.backup import BackupError
-from streamkeep.backup.tiers import take_point
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
@@ -17,7 +16,6 @@ from streamkeep_common.methods import ALTER_QUEUE, DESCRIBE_GROUP_CONFIGS
 from streamkeep_common.share_groups import DEAD_LETTER_TOPIC, share_queue_definition, share_queue_name
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest, DescribeGroupConfigsRequest
 from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, QueueChange
-from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointRequest
 from tests.simulated.mirror_operations.scenes import fail_over, said
 from tests.simulator.backups.world import with_a_bucket
 
@@ -166,41 +164,6 @@ def test_members_count_even_before_they_have_joined_a_queue(monkeypatch):
     story()
 
 
-def test_a_destination_below_level_18_gets_the_other_groups_and_the_rest_after_its_upgrade(monkeypatch):
-    @with_a_bucket
-    async def story(world):
-        await world.east.admin.upgrade_features()
-        await read_two_topics(world)
-        await world.east.admin.alter_group_offsets("plain", {("a", 0): 4})
-        await world.back_up()
-        with pytest.raises(BackupError, match="needs feature level 18"):
-            await world.restore()
-        assert not await world.west.admin.list_topics()
-        await world.run_link(config := world.config("*"))
-        assert (await progress(world.west), await world.west.offset("a", "plain")) == ({}, 4)
-        assert "needs feature level 18" in str(await world.west.admin.describe_mirror("dr"))
-        with pytest.raises(MirrorOperationError, match="needs feature level 18"):
-            await world.operate(switchover, config)
-        plan = await world.operate(fail_over, config, dry_run=True)
-        assert "group-not-set g" in said(plan) and plan.groups == ["plain"]
-        await world.west.admin.upgrade_features()
-        await world.sleep(3 * FOLLOWS_S)
-        assert (await progress(world.west), await configs(world.west)) == (BOTH, LIMIT)
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 17)
-    story()
-
-
-@with_a_bucket
-async def test_an_older_link_is_told_that_it_cannot_copy_a_share_group(world):
-    await read_two_topics(world)
-    topic = await world.east.admin.describe_topic("a")
-    point = await take_point(
-        world.east.client, TakeRestorePointRequest(topic_ids=[topic.topic_id], groups=["*"])
-    )
-    assert list(point.unread_groups) == ["g"]
-
-
 @with_a_bucket
 async def test_a_restore_brings_a_share_group_back_with_each_topic_that_keeps_its_name(world):
     await read_two_topics(world)
@@ -260,16 +223,3 @@ async def test_a_backup_and_a_restore_say_when_they_leave_out_a_groups_dead_lett
     assert "dead-letter" not in str((await world.back_up()).warnings)
     assert "share-dead-letters-apart" in str(said(await world.restore(topics=["a"], dry_run=True)))
     assert "share-dead-letters-apart" not in str(said(await world.restore()))
-
-
-def test_a_destination_without_dead_letters_gets_the_rest_of_the_group_and_is_named(monkeypatch):
-    @with_a_bucket
-    async def story(world):
-        await world.east.admin.upgrade_features()
-        await with_dead_letters(world)
-        await world.run_link(config := world.config("a", "b"))
-        assert (await progress(world.west), await configs(world.west)) == (BOTH, LIMIT)
-        assert "group-not-set g" in said(await world.operate(fail_over, config, dry_run=True))
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 19)
-    story()

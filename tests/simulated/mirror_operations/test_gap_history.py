@@ -86,17 +86,6 @@ async def test_a_link_reports_the_gap_of_an_added_partition(regions):
 
 
 @in_two_regions
-async def test_a_backlog_is_marked_as_uncertain_until_the_feature_level_is_raised(regions):
-    with (
-        patch("streamkeep_coordinator.metadata.mirrors.GAP_HISTORY_FEATURE_LEVEL", 10**6),
-        patch("streamkeep.mirror.copying.leader.GAP_HISTORY_FEATURE_LEVEL", 10**6),
-    ):
-        await fail_over_and_back(regions)
-        await has_backlog(regions.east, 10_000_006, may_count_gaps=True)
-    await has_backlog(regions.east, 6)
-
-
-@in_two_regions
 async def test_a_groups_lag_leaves_out_the_gap_and_the_links_group_is_no_reader(regions):
     east, west = regions.east, regions.west
     await east.admin.create_topic("jobs", partitions=1)

@@ -1,11 +1,8 @@
 """A queue's rate and a handler's pause move to another cluster, or the command says that they do not."""
 
-from unittest.mock import patch
-
 import pytest
 
 from streamkeep import Producer, QueueConsumer
-from streamkeep.mirror.copying import group_offsets
 from streamkeep.mirror.operations.switchover import switchover
 from tests.simulated.mirror_operations.scenes import fail_over
 from tests.simulator.backups.world import with_a_bucket
@@ -42,13 +39,6 @@ def test_the_pace_moves_to_a_mirror(operation):
         assert await state_in(regions.west) == (1, 10, True)
 
     story()
-
-
-@in_two_regions
-async def test_a_destination_below_the_feature_level_gets_the_jobs_and_a_warning(regions):
-    with patch.object(group_offsets, "PACE_FEATURE_LEVEL", 10**6):
-        assert await move(regions, fail_over) == ["queue-unlimited"]
-    assert await state_in(regions.west) == (1, 0, False)
 
 
 @with_a_bucket

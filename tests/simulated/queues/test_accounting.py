@@ -17,13 +17,13 @@ from streamkeep.errors import (
 from streamkeep.queues import demand
 from streamkeep.queues.copies import RawJob
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_broker.groups.queues import hosted, links
+from streamkeep_broker.groups.queues import links
 from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.state import WAITING, Cursor, Header, Range, encode
 from streamkeep_broker.streaming.stream_service import ResponseSender
 from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.groups_pb2 import MemberResponse
-from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, JoinQueue, QueueChange, RestoreQueue
+from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, JoinQueue, RestoreQueue
 from tests.simulated.queues.world import numbered, on_cluster
 
 DAY_MS = 86_400_000
@@ -295,27 +295,6 @@ def test_a_queue_is_not_empty_while_a_job_waits_behind_an_open_transaction():
             assert not await is_empty(world.client, "q", partitions)
 
     on_cluster(story)
-
-
-def test_below_feature_level_11_a_host_stores_nothing_that_an_older_one_would_refuse(monkeypatch):
-    monkeypatch.setattr(hosted, "RECOVERY_FEATURE_LEVEL", 1_000)
-    append, numbers = hosted.HostedQueue._append, set()
-
-    def note(queue, slot, value):
-        numbers.update(field.number for field, _ in QueueChange.FromString(value.change).ListFields())
-        append(queue, slot, value)
-
-    async def story(world):
-        await world.send(numbered(4), keys=[b"a", b"b", b"a", b"c"])
-        async with world.consumer(order="key") as queue:
-            first, second, third = await queue.take(3)
-            await asyncio.gather(first.retry(), second.ack(), third.reject())
-        await world.admin.discard_dead_letters("q")
-        assert not (await world.admin.describe_queue("q")).HasField("acknowledged")
-
-    monkeypatch.setattr(hosted.HostedQueue, "_append", note)
-    on_cluster(story)
-    assert max(numbers) == QueueChange.KEYS_FIELD_NUMBER
 
 
 # --- memory ---

@@ -12,9 +12,8 @@ from streamkeep.errors import (
     StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
-    UnsupportedFeatureError,
 )
-from streamkeep_broker.groups.queues import dispatcher, queues, state
+from streamkeep_broker.groups.queues import dispatcher, state
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.simulated.queues.world import numbered, on_cluster
@@ -174,19 +173,6 @@ def test_a_broker_that_takes_over_a_full_queue_keeps_serving_its_other_tasks(mon
     on_cluster(story, nodes=3)
     assert sum(steps) > 1_000
     assert max(steps) < 200, "the most operations on ranges without yielding to the event loop"
-
-
-def test_a_cluster_below_the_feature_level_refuses_queues(monkeypatch):
-    monkeypatch.setattr(queues, "QUEUES_FEATURE_LEVEL", 1_000)
-
-    async def story(world):
-        with pytest.raises(UnsupportedFeatureError, match="need feature level"):
-            await world.consumer().__aenter__()
-        with pytest.raises(UnsupportedFeatureError, match="need feature level"):
-            await world.admin.create_queue("q", "t")
-        assert await world.admin.list_groups() == []
-
-    on_cluster(story)
 
 
 def test_after_an_unclean_election_the_records_that_replace_lost_ones_are_delivered():

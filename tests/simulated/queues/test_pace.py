@@ -3,7 +3,6 @@
 import asyncio
 from collections import Counter
 from datetime import UTC, datetime, timedelta
-from unittest.mock import patch
 
 import pytest
 
@@ -11,9 +10,7 @@ from streamctl.reports.queues import QueueView, queue_fields
 from streamctl.reports.workloads import of_queue
 from streamkeep import PauseQueue, Retry
 from streamkeep.admin.queues import alter_queue
-from streamkeep.errors import InvalidRequestError, UnsupportedFeatureError
-from streamkeep_broker.groups.queues import hosted
-from streamkeep_common import queue_pace
+from streamkeep.errors import InvalidRequestError
 from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest
 from tests.simulated.queues.test_active_jobs import reported
 from tests.simulated.queues.world import numbered, on_cluster
@@ -219,24 +216,6 @@ def test_a_run_until_idle_waits_out_a_pause():
         assert [job.offset for job in calls.jobs] == [0, 1, 2, 0]
 
     on_cluster(story)
-
-
-def test_below_the_feature_level_a_rate_is_refused_and_a_pause_postpones_its_job():
-    async def story(world):
-        with pytest.raises(UnsupportedFeatureError, match="cluster upgrade"):
-            await world.admin.create_queue("q", "t", rate="1/s")
-        assert await world.admin.list_queues() == []
-        calls = Calls(world, lambda _: len(calls.jobs) == 1 and PauseQueue(after_ms=5_000))
-        await world.send(numbered(2))
-        async with world.working(calls.handle):
-            await calls.reach(3)
-        assert [round(each - calls.times_s[0]) for each in calls.times_s] == [0, 0, 5]
-
-    with (
-        patch.object(hosted, "PACE_FEATURE_LEVEL", 10**6),
-        patch.object(queue_pace, "PACE_FEATURE_LEVEL", 10**6),
-    ):
-        on_cluster(story)
 
 
 def test_the_host_refuses_an_impossible_rate():

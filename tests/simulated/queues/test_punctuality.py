@@ -9,7 +9,7 @@ import pytest
 from streamctl.reports.queues import QueueView, findings
 from streamctl.reports.workloads import of_queue
 from streamkeep import Postpone, Reject, Retry
-from streamkeep_broker.groups.queues import hosted, redefinition, state
+from streamkeep_broker.groups.queues import redefinition, state
 from tests.simulated.queues.test_active_jobs import reported
 from tests.simulated.queues.test_redefinition import restart
 from tests.simulated.queues.test_schedule import (
@@ -98,17 +98,16 @@ def test_a_slow_clock_that_is_corrected_shortens_no_later_wait(ending, wait):
     on_cluster(story)
 
 
-@pytest.mark.parametrize("cause", ["feature level", "order", "clock"])
+@pytest.mark.parametrize("cause", ["order", "clock"])
 def test_waiting_jobs_fall_asleep_once_they_can_and_free_their_queue(cause):
     async def story(world):
         runs, clock = [], world.cluster.brokers[1].machine.clock
         await send_mixed(world, 50, 60)
-        with patch.object(hosted, "SCHEDULE_FEATURE_LEVEL", 10**6 if cause == "feature level" else 0):
-            async with world.working(recording(world, runs), order="key" if cause == "order" else None):
-                await asyncio.sleep(3)
-                clock.jump(step_ms := 3_600_000 * (cause == "clock"))
-                await asyncio.sleep(3)
-                await world.described(lambda info: info.is_at_limit)
+        async with world.working(recording(world, runs), order="key" if cause == "order" else None):
+            await asyncio.sleep(3)
+            clock.jump(step_ms := 3_600_000 * (cause == "clock"))
+            await asyncio.sleep(3)
+            await world.described(lambda info: info.is_at_limit)
         clock.jump(-step_ms)
         await world.admin.redefine_queue("q")
         await world.send([b"now"])

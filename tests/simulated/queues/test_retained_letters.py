@@ -34,7 +34,7 @@ def test_letters_are_kept_until_they_are_finished_also_beside_a_queue_that_has_n
         assert await first_kept(world) == 3
         info, policy = (
             await admin.describe_queue("q"),
-            Policy.of(await admin.describe_topic("q.dead"), can_name=True),
+            Policy.of(await admin.describe_topic("q.dead")),
         )
         assert not info.expired and [
             each.offsets for each in _of_queue(info, "queue", {"q.dead": policy})

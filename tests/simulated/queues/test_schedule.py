@@ -11,7 +11,7 @@ import pytest
 from streamctl.reports.workloads import of_queue
 from streamkeep import Postpone
 from streamkeep.producer.due import DUE_HEADER, due_of
-from streamkeep_broker.groups.queues import dispatcher, frames, hosted, reader, schedule
+from streamkeep_broker.groups.queues import dispatcher, frames, reader, schedule
 from streamkeep_broker.groups.queues.reader import REFETCH_BYTES, fetch_bytes
 from tests.simulated.queues.test_active_jobs import settles_at
 from tests.simulated.queues.world import numbered, on_cluster
@@ -158,16 +158,6 @@ def test_sleeping_jobs_keep_their_times_when_the_queue_gets_an_order_and_a_delay
         assert all(0 <= each < 1_000 for each in late_ms)
 
     on_cluster(story)
-
-
-def test_no_job_sleeps_below_the_feature_level():
-    async def story(world):
-        await world.send(numbered(10), due=DAY)
-        async with world.working(recording(world, [])) as queue:
-            await world.until(lambda: queue.metrics().postponed == 10)
-
-    with patch.object(hosted, "SCHEDULE_FEATURE_LEVEL", 10**6):
-        on_cluster(story)
 
 
 def test_postponed_jobs_keep_their_limit_of_which_health_warns_and_due_jobs_still_run():

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import CommittedOffset, Consumer, Producer, QueueConsumer
-from streamkeep.errors import InvalidSettingError, StreamkeepError, UnavailableError, UnsupportedFeatureError
+from streamkeep.errors import InvalidSettingError, StreamkeepError, UnavailableError
 from streamkeep_broker.services import retained_groups
 from streamkeep_broker.services.groups import GroupsService
 from streamkeep_broker.tier.commits import Commits
@@ -337,16 +337,3 @@ async def test_neither_the_defaults_nor_internal_topics_take_names(world):
         await world.admin.create_topic("__schemas", settings=named)
     await world.admin.alter_topic_defaults(set={"retain_for": ""})
     assert not world.image.defaults.cluster
-
-
-@patch("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 20)
-@simulated()
-async def test_below_its_feature_level_nothing_of_it_is_stored(world):
-    await world.fill(1, retain_for="")
-    assert "retain_for" not in world.image.topic("t").overrides
-    with pytest.raises(UnsupportedFeatureError, match="feature level 21"):
-        await world.alter(retain_for="g")
-    await world.admin.upgrade_features()
-    await world.alter(retain_for="g")
-    await world.append(1)
-    assert await world.start_offset() <= 1

@@ -1,11 +1,8 @@
 """`retain_for` goes with a topic into mirrors and restores, and so do the records that it keeps."""
 
 from dataclasses import replace
-from unittest.mock import patch
 
-from streamkeep.admin.settings import overrides_in
 from streamkeep.backup import apply_retention, preview_retention
-from streamkeep_coordinator.metadata import topic_settings
 from tests.simulated.mirror_operations.scenes import fail_over, said
 from tests.simulator.backups.world import with_a_bucket
 
@@ -65,20 +62,6 @@ async def test_a_link_that_leaves_out_a_named_group_says_so(world):
     assert await left(world) == VALUES[2:]
     assert said(await world.operate(fail_over, config)) == ["readers-apart t g"]
     assert await left(world) == VALUES[2:]
-
-
-@with_a_bucket
-async def test_a_standby_below_the_feature_level_goes_on_copying_and_a_failover_names_the_setting(world):
-    await half_read(world, tier="off", retention_ms="1h", retain_for="")
-    await world.stop_link(await world.run_link(config := world.config("t")))
-    assert "retain_for" not in overrides_in(await world.west.admin.describe_topic("t"))
-    await world.east.admin.alter_topic_settings("t", set={"retain_for": "g"})
-    with patch.dict(topic_settings._NEWER_SETTINGS, retain_for=1_000):
-        await world.run_link(config)
-        await world.east.write("t", [b"more"])
-        await world.sleep(30)
-        assert await left(world) == [*VALUES, b"more"]
-        assert "setting-differs t retain_for" in said(await world.operate(fail_over, config))
 
 
 @with_a_bucket

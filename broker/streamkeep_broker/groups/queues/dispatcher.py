@@ -558,7 +558,7 @@ class Dispatcher:
             )
 
     def _pause(self, member_id: str, request: QueuePause, now_ms: int) -> None:
-        if self._rules.takes_pauses and (jobs := list(self.held(member_id, unpack_ranges(request.jobs)))):
+        if not self._rules.is_shared and (jobs := list(self.held(member_id, unpack_ranges(request.jobs)))):
             self.pace.pause(request, now_ms)
             self._due.put_last(jobs)
 
@@ -663,7 +663,7 @@ class Dispatcher:
 
     def expire_letters(self) -> int:
         """Forget the letters and redriven jobs of a deleted dead-letter topic, and return their number."""
-        # The stored number covers letters that this host has not read, and its own those of older brokers.
+        # The stored number covers letters that this host has not read, but an old state may lack it.
         start = self.state.cursors.get(DEAD_LETTERS, Cursor(0)).offset
         count = max(self.state.header.letters, self.letters.count(start, self.letters.scanned))
         count += self._count_before(DEAD_LETTERS, start)

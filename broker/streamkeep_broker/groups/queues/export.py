@@ -16,18 +16,18 @@ from streamkeep_broker.groups.queues.schedule import Schedule
 from streamkeep_broker.groups.queues.spans import Span
 from streamkeep_broker.groups.queues.state import Range
 from streamkeep_common.errors import GroupLoadingError
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL, SCHEDULE_FEATURE_LEVEL
+from streamkeep_common.image.features import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, PackedQueue, QueuePiece
 
 KEEP_S = 30.0
 """How long the last export is kept for the next one, which then repeats only the work that has changed."""
 INDEXING_S = 10.0
-"""How long a reader that knows only the plain form is told to try again, while spans are reread for it."""
+"""How long a reader that wants only the plain form is told to try again, while spans are reread for it."""
 
 
 class Wanted(NamedTuple):
-    """The largest state that a reader takes in each form. One that predates the packed form has 0 for it."""
+    """The largest state that a reader takes in each form. It is 0 for an unwanted form."""
 
     plain_bytes: int
     packed_bytes: int
@@ -85,8 +85,7 @@ class Exporter:
             if (frozen.spans or not is_whole) and sum(
                 len(each.data) for each in pieces
             ) <= wanted.packed_bytes:
-                level = SCHEDULE_FEATURE_LEVEL if frozen.spans else RECOVERY_FEATURE_LEVEL
-                point.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=level))
+                point.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=MIN_FEATURE_LEVEL))
         return point
 
     async def _without_spans(self, frozen: FrozenState, max_bytes: int) -> FrozenState | None:

@@ -34,11 +34,6 @@ from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_broker.log.retention_clock import STEP_S
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnknownTopicError
 from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import (
-    PACE_FEATURE_LEVEL,
-    RECOVERY_FEATURE_LEVEL,
-    SCHEDULE_FEATURE_LEVEL,
-)
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.offset_gaps import known_gaps
 from streamkeep_common.queues import (
@@ -143,11 +138,6 @@ class HostedQueue:
     def dead_letter_topic(self) -> TopicImage | None:
         return self._environment.topics.image.topics.get(self.state.header.dead_letters_id)
 
-    @property
-    def is_extended(self) -> bool:
-        """Whether the cluster's feature level allows storing totals, and the history of each record."""
-        return self._environment.topics.image.feature_level >= RECOVERY_FEATURE_LEVEL
-
     def count_letters(self, start: int, end: int) -> int:
         """Count the letters between two offsets for display, without the offsets that failovers skipped."""
         return self.dispatcher.letters.count(start, end, _failover_gaps(self.dead_letter_topic).get(0, ()))
@@ -187,7 +177,7 @@ class HostedQueue:
         if finished_count != self._finished_count:
             self._finished_count = finished_count
             self.state.header.worked_in_mirror = self._mirror_mark or self.state.header.worked_in_mirror
-        self.journal.write(self._append, is_extended=self.is_extended)
+        self.journal.write(self._append)
 
     def _append(self, slot: int, value: QueueSlot) -> None:
         self._store.write([queue_slot_change(self.group.name, slot, value)])
@@ -525,12 +515,11 @@ class HostedQueue:
 
     def _current_rules(self) -> Rules:
         """Return the dispatcher's rules, brought up to date with the cluster metadata."""
-        level, name = self._environment.topics.image.feature_level, self.group.name
+        name = self.group.name
         rules, topic, letters = self.dispatcher.rules, self.topic, self.dead_letter_topic
         return rules._replace(
-            max_wait_ms=_max_wait_ms(topic, name) if topic and level >= SCHEDULE_FEATURE_LEVEL else None,
+            max_wait_ms=_max_wait_ms(topic, name) if topic else None,
             max_letter_wait_ms=rules.max_letter_wait_ms if letters is None else _max_wait_ms(letters, name),
-            takes_pauses=level >= PACE_FEATURE_LEVEL and not rules.is_shared,
             gaps=_failover_gaps(topic),
         )
 

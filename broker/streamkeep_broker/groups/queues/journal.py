@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from streamkeep_broker.groups.queues.state import QueueState, without_extensions
+from streamkeep_broker.groups.queues.state import QueueState
 from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_proto.v1.group_records_pb2 import QueueSlot
 from streamkeep_proto.v1.queues_pb2 import QueueChange
@@ -43,14 +43,11 @@ class Journal:
         """Make the next write a snapshot."""
         self._next_slot = SLOTS
 
-    def successor(
-        self, state: QueueState, snapshot: QueueChange, *, is_extended: bool
-    ) -> tuple[Journal, QueueSlot]:
+    def successor(self, state: QueueState, snapshot: QueueChange) -> tuple[Journal, QueueSlot]:
         """Return a journal of another `state`, and the value of slot 0 with which it replaces this one."""
         journal = Journal()
         journal.state, journal._generation, journal._next_slot = state, self._generation + 1, 1
         state.clear_change()
-        snapshot = snapshot if is_extended else without_extensions(snapshot)
         return journal, QueueSlot(generation=journal._generation, change=snapshot.SerializeToString())
 
     def replay(self, slots: Mapping[int, QueueSlot]) -> Iterator[None]:
@@ -67,19 +64,17 @@ class Journal:
             yield from self.state.replay(change)
             self._advance(self._next_slot, change)
 
-    def write(self, append: Callable[[int, QueueSlot], None], *, is_extended: bool = True) -> None:
+    def write(self, append: Callable[[int, QueueSlot], None]) -> None:
         """Store the queue's unsaved change, if any, in `__consumer_offsets` by calling `append`.
 
         `append` is given a number that selects one of the queue's record keys, and the value to store. If it
-        raises, the change stays unsaved and is included in the next write. Unless `is_extended`, the fields
-        that need feature level 11 are left out.
+        raises, the change stays unsaved and is included in the next write.
         """
         if not self.state.has_change:
             return
         is_long = self._rows > max(MIN_ROWS_PER_GENERATION, self.state.range_count)
         slot = 0 if is_long else self._next_slot % SLOTS
         change = self.state.change() if slot else self.state.snapshot()
-        change = change if is_extended else without_extensions(change)
         generation = self._generation if slot else self._generation + 1
         append(slot, QueueSlot(generation=generation, change=change.SerializeToString()))
         self.state.clear_change()

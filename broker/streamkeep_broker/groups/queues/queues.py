@@ -24,7 +24,7 @@ from streamkeep_broker.groups.queues.redefinition import (
 )
 from streamkeep_broker.groups.queues.state import Cursor, QueueState
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
-from streamkeep_broker.groups.shares.membership import check_level, refuse_offsets
+from streamkeep_broker.groups.shares.membership import refuse_offsets
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     GroupLoadingError,
@@ -35,13 +35,8 @@ from streamkeep_common.errors import (
     StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
-    UnsupportedFeatureError,
 )
-from streamkeep_common.image import QUEUES_FEATURE_LEVEL, TopicImage
-from streamkeep_common.image.features import (
-    RECOVERY_FEATURE_LEVEL,
-    SCHEDULE_FEATURE_LEVEL,
-)
+from streamkeep_common.image import TopicImage
 from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_common.queue_pace import check_rate
 from streamkeep_common.queues import (
@@ -212,13 +207,8 @@ class Queues:
 
         If it `may_differ`, a queue that can be given this definition passes too.
         """
-        if (level := self._environment.topics.image.feature_level) < QUEUES_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(
-                f"work queues need feature level {QUEUES_FEATURE_LEVEL}, but the cluster is at level {level}"
-            )
         check_definition(expected.definition)
         if share_group := expected.definition.share_group:
-            check_level(self._environment.topics.image)
             check_name("a group name", share_group)
             if name != (proper := share_queue_name(share_group, expected.definition.topic)):
                 raise InvalidGroupRequestError(
@@ -281,7 +271,7 @@ class Queues:
     ) -> None:
         """Store a definition with the state that goes with it, and restart the queue."""
         name = queue.group.name
-        journal, slot = queue.journal.successor(state, snapshot, is_extended=queue.is_extended)
+        journal, slot = queue.journal.successor(state, snapshot)
         self._store.write_together([queue_slot_change(name, 0, slot), queue_change(name, definition)])
         queue.stop()
         self._host(queue.group, journal)
@@ -318,11 +308,8 @@ class Queues:
 
     def _check_replacement(self, name: str, request: RestoreQueue) -> TopicImage | None:
         """Raise unless the queue may be restored. Returns its topic, or None if it keeps its own state."""
-        needed = SCHEDULE_FEATURE_LEVEL if request.state.spans else RECOVERY_FEATURE_LEVEL
         if request.state.HasField("pace"):
             self.check_rate(name, request.queue.definition, request.state.pace.rate)
-        if (level := self._environment.topics.image.feature_level) < needed:
-            raise UnsupportedFeatureError(f"restoring a queue needs feature level {needed}, not {level}")
         # A copy on a mirror follows its original when that is redefined.
         topic = self._check_creation(name, request.queue, may_differ=bool(request.mirror_version))
         definition = request.queue.definition
@@ -364,7 +351,7 @@ class Queues:
         queue.flush()
 
     def check_rate(self, name: str, definition: QueueDefinition, rate: QueueRate) -> None:
-        check_rate(rate, self._environment.topics.image.feature_level)
+        check_rate(rate)
         if definition.share_group:  # Its members are brokers, whose leases are not the starts of jobs.
             raise InvalidGroupRequestError(f"queue {name} belongs to a share group, so it cannot have a rate")
 

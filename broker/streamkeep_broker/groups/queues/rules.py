@@ -51,12 +51,10 @@ class Rules(NamedTuple):
     max_wait_ms: int | None = None
     """How long after its timestamp a job may be due, so that the topic still has it then.
 
-    It is None while the topic is unknown, or the cluster's feature level has no sleeping jobs.
+    It is None while the topic is unknown.
     """
     max_letter_wait_ms: int = MAX_DELAY_MS
     """The same for a redriven job, which the dead-letter topic must keep."""
-    takes_pauses: bool = False
-    """Whether a handler may pause the queue."""
     gaps: Mapping[int, Sequence[range]] = MappingProxyType({})
     """The offsets that failovers have left unused, by partition."""
 

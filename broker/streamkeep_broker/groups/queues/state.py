@@ -133,19 +133,6 @@ class Header:
     """It is replaced and never modified, because copies of the header share it."""
 
 
-_EXTENDED_FIELDS = (
-    "acknowledged",
-    "discarded",
-    "blocked",
-    "worked_in_mirror",
-    "letters",
-    "crashes",
-    "suspicions",
-    "tried",
-)
-"""The fields of a QueueChange that a broker below feature level 11 would refuse."""
-
-
 class QueueState:
     """A work queue's read positions and unfinished records.
 
@@ -425,13 +412,6 @@ def encode(
         change.holders.add(member_id=member_id, number=holder.number, settled=holder.settled)
     for span in spans:
         change.spans.add(**span._asdict())
-    return change
-
-
-def without_extensions(change: QueueChange) -> QueueChange:
-    """Remove the fields that need feature level 11 from the change, and return it."""
-    for name in _EXTENDED_FIELDS:
-        change.ClearField(name)  # type: ignore[arg-type]
     return change
 
 

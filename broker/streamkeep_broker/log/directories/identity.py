@@ -248,7 +248,6 @@ def _write(disk: Disk, path: Path, identity: Identity) -> None:
         f"directory_id {identity.directory_id.hex()}",
         f"broker_id {identity.broker_id}",
         f"cluster_id {identity.cluster_id}",
-        "boot_id ",  # earlier releases require the field, and assume a reboot if it is empty
         f"cluster_epoch {identity.cluster_epoch}",
         f"tier_notes {identity.has_tier_notes:d}",
     ]

@@ -35,7 +35,7 @@ class JournalSetup:
     def __init__(self, *, disk: Disk, clock: Clock, rng: random.Random, size_bytes: int) -> None:
         self.counts = JournalCounts()
         self.may_create = False
-        """Whether the cluster's feature level allows journals. One that exists is used regardless."""
+        """Whether the cluster has accepted this broker. A journal that exists is used regardless."""
         self._disk = disk
         self._clock = clock
         self._rng = rng

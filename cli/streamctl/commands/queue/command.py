@@ -166,7 +166,6 @@ def alter(invocation: Invocation, /, *, name: str, rate: str | None, **given: An
     streamctl queue alter ledger --order key
     """
     from streamctl.connection import ask
-    from streamkeep_common.queue_pace import check_pace_level
 
     changes = {
         option: None if value == "none" and option != "dead_letters" else value
@@ -177,8 +176,6 @@ def alter(invocation: Invocation, /, *, name: str, rate: str | None, **given: An
         raise click.UsageError("give --rate, --order, --delay or --dead-letters")
 
     async def run(cluster: Cluster) -> QueueInfo:
-        if changes and rate:  # A refused rate must not leave the workers with another definition.
-            check_pace_level((await cluster.admin.describe_cluster()).feature_level)
         if changes:
             await _redefine(cluster, name, changes)
         if rate:

@@ -132,7 +132,7 @@ def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
     policy, advice = risk.reader.policy, "to keep them, run"
     if policy.is_mirror:
         return f"the topic is a mirror, so raise its {risk.setting} in the source cluster", ""
-    if risk.setting != "retention_bytes" and policy.can_name and risk.reader.name in names:
+    if risk.setting != "retention_bytes" and risk.reader.name in names:
         return advice, alter_command(policy.topic, RETAIN_FOR, ",".join(names))
     if risk.setting == "offset_retention_ms":
         return "start the group, or raise the brokers' offset_retention_ms", ""

@@ -13,7 +13,7 @@ from streamkeep import TopicPartition
 from streamkeep_common.holds import hold_of, stops_compaction
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.offset_gaps import count_outside, known_gaps, may_precede_unknown_gap
-from streamkeep_common.settings.topic import COMPACT, DELETE, RETAIN_FOR, retained_for
+from streamkeep_common.settings.topic import COMPACT, DELETE, retained_for
 from streamkeep_common.unread_ages import AgeSearch
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -31,12 +31,11 @@ class Policy(NamedTuple):
     ages_ms: Mapping[str, int]
     size_bytes: int | None
     named: tuple[str, ...]
-    can_name: bool
     is_mirror: bool
     mirror: MirrorRecord | None = None
 
     @classmethod
-    def of(cls, topic: TopicInfo, *, can_name: bool) -> Policy:
+    def of(cls, topic: TopicInfo) -> Policy:
         values, hold = {each.name: each.value for each in topic.settings}, hold_of(topic)
         cleanup, ages_ms = values.get("cleanup_policy", DELETE), {}
         deletes = DELETE in cleanup and not hold.cause
@@ -51,7 +50,6 @@ class Policy(NamedTuple):
             ages_ms,
             size_bytes if deletes and size_bytes >= 0 else None,
             retained_for(values),
-            can_name and RETAIN_FOR in values,
             topic.mirror.state in MIRROR_STATES,
             topic.mirror,
         )

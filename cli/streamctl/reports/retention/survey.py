@@ -19,7 +19,6 @@ from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.mirror.config import STATE_PREFIX
 from streamkeep_common.errors import AuthenticationFailedError, AuthorizationFailedError, UnknownGroupError
-from streamkeep_common.image.features import RETAIN_FOR_FEATURE_LEVEL
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.settings.broker import BROKER_SETTINGS
 from streamkeep_common.topics import INTERNAL_PREFIX, PROVISIONAL_METADATA, SCHEDULES_SUFFIX
@@ -61,8 +60,7 @@ async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: b
     topics = [each for each in topics if each.settings and not each.name.startswith(INTERNAL_PREFIX)]
     if not topics:
         return []
-    can_name = (await cluster.admin.describe_cluster()).feature_level >= RETAIN_FOR_FEATURE_LEVEL
-    policies = {each.name: Policy.of(each, can_name=can_name) for each in topics}
+    policies = {each.name: Policy.of(each) for each in topics}
     readers = await _readers(cluster, policies, only_named=only_named)
     visible = [each for each in readers if not each.is_hidden]
     read = {each.policy.topic for each in visible}

@@ -10,9 +10,6 @@ from streamkeep.mirror import planning
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.copying.destination import Destination
 from streamkeep.mirror.sources.source import Source
-from streamkeep_common.authorization.authorizer import may_overlap
-from streamkeep_common.authorization.validation import feature_level_of
-from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls
@@ -46,21 +43,13 @@ def handed_over(live: KnownAcls, demoted: KnownAcls, in_both: Iterable[Acl]) -> 
     return KnownAcls(demoted.added.union(live.added, live.shared, in_both), frozenset())
 
 
-def possible_changes(to_add: list[Acl], to_remove: list[Acl], level: int) -> tuple[list[Acl], list[Acl]]:
-    """Return the next rules to add and to remove in a destination that is at this feature level.
+def next_changes(to_add: list[Acl], to_remove: list[Acl]) -> tuple[list[Acl], list[Acl]]:
+    """Return the next rules to add and to remove in the destination.
 
-    A change that would grant what a missing deny rule forbids waits for that rule.
+    Deny rules are added first and removed last, so that no step grants what the source forbids.
     """
-    missing = [each for each in to_add if each.deny and feature_level_of(each) > level]
-
-    def is_safe(acl: Acl) -> bool:
-        return not any(may_overlap(acl, each) for each in missing)
-
-    adding = [each for each in to_add if feature_level_of(each) <= level and (each.deny or is_safe(each))]
-    removing = [
-        each for each in to_remove if not each.deny or (is_safe(each) and len(adding) <= ACLS_AT_A_TIME)
-    ]
-    adding.sort(key=lambda each: not each.deny)
+    adding = sorted(to_add, key=lambda each: not each.deny)
+    removing = [each for each in to_remove if not each.deny or len(adding) <= ACLS_AT_A_TIME]
     removing.sort(key=lambda each: each.deny)
     return adding[:ACLS_AT_A_TIME], removing[:ACLS_AT_A_TIME]
 
@@ -79,7 +68,6 @@ class AclCopier:
         """When the source had the ACLs that were last applied completely."""
         self._to_add: list[Acl] = []
         self._to_remove: list[Acl] = []
-        self._too_new: list[Acl] = []
         self._config = config
         self._source = source
         self._destination = destination
@@ -92,7 +80,6 @@ class AclCopier:
         """Compare the two clusters, and note the rules to add and to remove."""
         asked_ms, destination = self._destination.client.clock.now_ms(), self._destination
         theirs, ours = await self._source.list_acls(), await self._admin.list_acls()
-        level = (await self._admin.describe_cluster()).feature_level
         # A rule may be missing here because the topics have just been promoted, and it was then revoked.
         await destination.refresh()
         if not destination.mirrors:
@@ -100,8 +87,7 @@ class AclCopier:
         of_link = (each for each in destination.topics.values() if each.mirror.link == destination.link)
         promoted = {each.name for each in of_link if each.mirror.state not in MIRROR_STATES}
         to_add, to_remove = planning.acl_changes(self._config, theirs, ours, self._known.added, promoted)
-        self._too_new = [each for each in to_add if feature_level_of(each) > level]
-        self._to_add, self._to_remove = possible_changes(to_add, to_remove, level)
+        self._to_add, self._to_remove = next_changes(to_add, to_remove)
         self._read_ms = asked_ms if max(len(to_add), len(to_remove)) <= ACLS_AT_A_TIME else 0
         added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
         # A shared rule that the source revokes is remembered, so that a failback can name it.
@@ -110,7 +96,7 @@ class AclCopier:
         self._known = KnownAcls(added, shared, extra)
 
     async def apply(self) -> None:
-        """Make the changes that `read` has found. Then raises UnsupportedFeatureError if some must wait."""
+        """Make the changes that `read` has found."""
         to_add, to_remove, read_ms = self._to_add, self._to_remove, self._read_ms
         self._to_add, self._to_remove, self._read_ms = [], [], 0
         if to_add:
@@ -118,12 +104,6 @@ class AclCopier:
         if to_remove:
             await self._admin.remove_acls(to_remove)
         self._known = self._known._replace(added=self._known.added.difference(to_remove))
-        if self._too_new:
-            newest = max(self._too_new, key=feature_level_of)
-            raise UnsupportedFeatureError(
-                f"the destination needs feature level {feature_level_of(newest)} for {len(self._too_new)} "
-                f"of the rules, such as `{newest}`: run `streamctl cluster upgrade` there"
-            )
         self.copied_ms = max(self.copied_ms, read_ms)
 
     async def store(self) -> None:

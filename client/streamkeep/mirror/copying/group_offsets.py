@@ -14,13 +14,11 @@ from streamkeep._cluster.client import Client
 from streamkeep._cluster.routing import ask_hosts
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.mirror.catalog import admin_of
-from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier, share_groups_in
 from streamkeep.mirror.progress.queue_states import jobs_at_risk
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
-from streamkeep_common.image.features import PACE_FEATURE_LEVEL, RECOVERY_FEATURE_LEVEL
 from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
 from streamkeep_common.packed_queues import join
 from streamkeep_common.share_groups import owning_group
@@ -55,12 +53,8 @@ class CopiedGroups(NamedTuple):
     """The work queues that keep their state, because their workers have finished jobs in the mirror."""
     partial_queues: dict[str, int]
     """The work queues of which only the lowest unfinished offsets were copied, with their jobs at risk."""
-    rewound: set[str]
-    """Below feature level 11, the groups that were moved back, although they may have committed there."""
     kept_configs: list[str]
     """The share groups that keep other configs than the source's."""
-    unlimited_queues: Sequence[str] = ()
-    """The work queues that lose their rate, because the destination's feature level is too low."""
 
 
 async def commit_groups(
@@ -71,7 +65,6 @@ async def commit_groups(
     timeout_s: float,
     validate_only: bool = False,
     restored: dict[str, bytes] | None = None,
-    copied: CopiedOffsets | None = None,
     shares: ShareGroupCopier | None = None,
     unpacks: bool = True,
 ) -> CopiedGroups:
@@ -79,41 +72,26 @@ async def commit_groups(
     destination, for the topics in `mirrors`. Offsets that are already committed are skipped.
 
     A commit fails if the topic's mirror state has changed since `mirrors` was read, as after a failover. The
-    brokers do not move back a group that has committed in a mirror itself; below feature level 11, `copied`
-    is needed to recognize one. `restored` lets a caller that repeats the call skip the queues that have not
-    changed, and `shares` likewise the share groups. All three are updated. Without `unpacks`, a packed
-    queue gets only its plain, partial state.
+    brokers do not move back a group that has committed in a mirror itself. `restored` lets a caller that
+    repeats the call skip the queues that have not changed, and `shares` likewise the share groups. Both are
+    updated. Without `unpacks`, a packed queue gets only its plain, partial state.
     """
     groups = _merged(points, mirrors)
     shares = shares or ShareGroupCopier(client, timeout_s=timeout_s)
     shared = await shares.copy(points, share_groups_in(groups.values()), validate_only=validate_only)
-    groups = {
-        name: each for name, each in groups.items() if shared.is_supported or not each.queue.share_group
-    }
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
-    copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored, copied)
+    copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored)
     ordered = list(groups.values())
     if unpacks:
         await _unpack(client, ordered)
-    unlimited = await _drop_unsupported_paces(client, ordered)
-    is_delicate = any(it.HasField("queue_state") or _would_rewind(it, current[it.group]) for it in ordered)
-    if is_delicate and await feature_level(client) < RECOVERY_FEATURE_LEVEL:
-        for group in ordered:
-            group.ClearField("queue_state")
-            copy.spare_moved(group, current[group.group])
     for start in range(0, len(ordered), GROUPS_AT_A_TIME):
         await asyncio.gather(
             *(copy.group(each, current[each.group]) for each in ordered[start : start + GROUPS_AT_A_TIME])
         )
     for name in copy.restored.keys() - groups.keys():
         del copy.restored[name]
-    if copied is not None:
-        copied.forget_others(groups, mirrors.values())
-    copy.result.rewound.difference_update(copy.result.active, copy.result.failed)
     copy.result.active.sort()
-    return copy.result._replace(
-        failed=shared.failed | copy.result.failed, kept_configs=shared.kept, unlimited_queues=unlimited
-    )
+    return copy.result._replace(failed=shared.failed | copy.result.failed, kept_configs=shared.kept)
 
 
 async def feature_level(client: Client) -> int:
@@ -131,17 +109,6 @@ async def _unpack(client: Client, groups: Sequence[GroupPoint]) -> None:
             _logger.warning("cannot unpack the state of queue %s: %s", group.group, error)
         else:
             group.is_queue_whole = True
-
-
-async def _drop_unsupported_paces(client: Client, groups: Sequence[GroupPoint]) -> list[str]:
-    """Remove rates and handlers' pauses if the cluster cannot load them. Returns the queues with a rate."""
-    paced = [each for each in groups if each.queue_state.HasField("pace")]
-    if not paced or await feature_level(client) >= PACE_FEATURE_LEVEL:
-        return []
-    limited = [each.group for each in paced if each.queue_state.pace.rate.jobs]
-    for group in paced:
-        group.queue_state.ClearField("pace")
-    return limited
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
@@ -181,23 +148,7 @@ class _Copy:
     timeout_s: float
     validate_only: bool
     restored: dict[str, bytes]
-    copied: CopiedOffsets | None
-    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], {}, set(), []))
-
-    def spare_moved(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
-        """Remove from `group` the offsets that would undo its own commits in the mirrors."""
-        if self.copied is None or isinstance(current, StreamkeepError):
-            return
-        for topic in group.topics:
-            for at, each in reversed(list(enumerate(topic.partitions))):
-                found = current.get(TopicPartition(topic.topic, each.partition))
-                if found is None or found.offset <= each.offset:
-                    continue
-                mirror = self.mirrors[topic.topic]
-                if has_moved := self.copied.has_moved(group.group, mirror, each.partition, found):
-                    del topic.partitions[at]
-                elif has_moved is None:
-                    self.result.rewound.add(group.group)
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], {}, []))
 
     async def group(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
         """Copy one group, which has the offsets `current` in the destination, and note the outcome."""
@@ -218,10 +169,6 @@ class _Copy:
                 self.result.behind.append(group.group)
         except StreamkeepError as error:
             self.result.failed[owning_group(group.group, group.queue)] = error
-        else:
-            if self.copied is not None and not self.validate_only:
-                for each in group.topics:
-                    self.copied.note(group.group, self.mirrors[each.topic], each.partitions)
 
     async def _restore(self, group: GroupPoint, current: Offsets) -> None:
         topic, letters = group.topics[0], self.mirrors.get(group.queue.dead_letters)
@@ -271,14 +218,6 @@ class _Copy:
         if isinstance(response, StreamkeepError):
             raise response
         return response
-
-
-def _would_rewind(group: GroupPoint, current: Offsets | StreamkeepError) -> bool:
-    return not isinstance(current, StreamkeepError) and any(
-        (found := current.get(TopicPartition(topic.topic, each.partition))) and found.offset > each.offset
-        for topic in group.topics
-        for each in topic.partitions
-    )
 
 
 def _is_behind(wanted: TopicOffsets, current: Offsets) -> bool:

@@ -31,7 +31,6 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.copying.acls import AclCopier
 from streamkeep.mirror.copying.destination import Destination
 from streamkeep.mirror.copying.group_offsets import commit_groups
-from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.copying.share_groups import ShareGroupCopier
 from streamkeep.mirror.copying.starts import first_cuts
 from streamkeep.mirror.copying.users import UserCopier
@@ -65,7 +64,6 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.findings import Severity, messages
-from streamkeep_common.image.features import GAP_HISTORY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
 from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -222,7 +220,6 @@ class Leader:
         if self._first_topics is None:
             self._first_topics = self._topics_at_first_start(source)
         self._forget_errors_of_gone_topics(plans)
-        await self._learn_levels_for(plans)
         plans = await self._carry_out(plans, source)
         plans = await mark_unused_registry(config, self._source, source.cluster_id, plans)
         self._log_changed(plans)
@@ -241,14 +238,6 @@ class Leader:
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
-
-    async def _learn_levels_for(self, plans: Mapping[str, TopicPlan]) -> None:
-        """Learn whether the destination has the feature levels that these plans need."""
-        pairs = [each.pair for each in plans.values() if each.pair]
-        if any(planning.hold_change(*each) is not None for each in pairs):
-            await self._learn_level(HOLD_FEATURE_LEVEL)
-        if any(planning.has_outdated_gaps(*each) for each in pairs):
-            await self._learn_level(GAP_HISTORY_FEATURE_LEVEL)
 
     async def _carry_out(self, plans: dict[str, TopicPlan], source: SourceCluster) -> dict[str, TopicPlan]:
         """Update each topic in a job of its own, so that one failure stops no other. Return the new plans."""
@@ -290,8 +279,7 @@ class Leader:
         if self._first_topics:  # If this mirror is deleted, its successor must not begin later.
             self._first_topics.discard(source.name)
         is_outranked = source.generation > mirror.mirror.generation  # A later promotion must rank higher.
-        stores_gaps = self._feature_level >= GAP_HISTORY_FEATURE_LEVEL
-        if is_outranked or (stores_gaps and planning.has_outdated_gaps(source, mirror)):
+        if is_outranked or planning.has_outdated_gaps(source, mirror):
             change = MirrorChange(
                 topic_id=mirror.topic_id, expected_version=mirror.mirror.version, source_gaps=source.gaps
             )
@@ -307,7 +295,7 @@ class Leader:
         """Copy the settings and the hold in one change, so that no failover finds one without the other."""
         has_lost = planning.has_lost_settings(source, mirror)
         changed, unset = ({}, []) if has_lost else planning.setting_changes(source, mirror)
-        hold = planning.hold_change(source, mirror) if self._feature_level >= HOLD_FEATURE_LEVEL else None
+        hold = planning.hold_change(source, mirror)
         if is_due := bool(changed or unset) or hold is not None:
             await alter_mirror_settings(
                 self._client, mirror.name, mirror.mirror.version, changed, unset, hold=hold
@@ -513,7 +501,6 @@ class Leader:
         destination = self._destination
         restored: dict[str, bytes] = {}
         shares = ShareGroupCopier(self._client, timeout_s=CALL_TIMEOUT_S)
-        given = CopiedOffsets(destination.state, destination.topics.values())
         while True:
             await self._has_stored.wait()
             async with self._job("copy group offsets"):
@@ -526,16 +513,9 @@ class Leader:
                     mirrors,
                     timeout_s=CALL_TIMEOUT_S,
                     restored=restored,
-                    copied=given,
                     shares=shares,
                     unpacks=False,  # That takes the brokers seconds, so it is left to a failover.
                 )
-                for group in sorted(copied.rewound):
-                    _logger.warning(
-                        "group %s was moved back to the source's offsets; below feature level 11, it is "
-                        "unknown whether it had committed later ones in the mirror",
-                        group,
-                    )
                 self._active_groups = copied.active
                 for group, error in copied.failed.items():
                     raise type(error)(f"group {group}: {error.message}")

@@ -12,9 +12,7 @@ from operator import attrgetter
 from streamkeep._cluster.client import Client
 from streamkeep.admin.share_groups import alter_configs, describe_configs
 from streamkeep.mirror.catalog import admin_of
-from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnsupportedFeatureError
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
-from streamkeep_common.share_groups import DEAD_LETTER_CONFIGS, DEAD_LETTER_TOPIC
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest, GroupInfo
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
@@ -31,7 +29,6 @@ class CopiedShareGroups:
     failed: dict[str, StreamkeepError] = field(default_factory=dict)
     kept: list[str] = field(default_factory=list)
     """The groups that keep other configs than the source's."""
-    is_supported: bool = True
 
 
 class ShareGroupCopier:
@@ -55,13 +52,8 @@ class ShareGroupCopier:
         self._sent = {name: each for name, each in self._sent.items() if name in requests}
         if not requests:
             return result
-        admin = admin_of(self._client)
-        if (level := (await admin.describe_cluster()).feature_level) < SHARE_GROUPS_FEATURE_LEVEL:
-            return CopiedShareGroups(dict.fromkeys(sorted(moving), _unsupported(level)), is_supported=False)
-        for name, found in (await admin.describe_groups(sorted(requests))).items():
+        for name, found in (await admin_of(self._client).describe_groups(sorted(requests))).items():
             requests[name].validate_only = validate_only
-            if level < SHARE_DELIVERY_FEATURE_LEVEL and _omit_dead_letters(requests[name]):
-                result.failed[name] = _without_dead_letters(level)
             try:
                 if await self._keeps_or_sets(requests[name], found):
                     result.kept.append(name)
@@ -107,25 +99,3 @@ def _requests(points: Iterable[RestorePoint], moving: Set[str]) -> dict[str, Alt
                     creates_share_group=is_moving,
                 )
     return requests
-
-
-def _omit_dead_letters(request: AlterGroupConfigsRequest) -> bool:
-    """Remove the dead-letter configs, and return whether they named a topic."""
-    had_topic = bool(request.configs.get(DEAD_LETTER_TOPIC))
-    for name in DEAD_LETTER_CONFIGS:
-        request.configs.pop(name, None)
-    return had_topic
-
-
-def _without_dead_letters(level: int) -> UnsupportedFeatureError:
-    return UnsupportedFeatureError(
-        f"a share group's dead letters need feature level {SHARE_DELIVERY_FEATURE_LEVEL}, but the "
-        f"destination is at {level}; upgrade it, because the group drops rejected records there"
-    )
-
-
-def _unsupported(level: int) -> UnsupportedFeatureError:
-    return UnsupportedFeatureError(
-        f"a share group needs feature level {SHARE_GROUPS_FEATURE_LEVEL}, but the destination is at {level}; "
-        "upgrade it first, because without its progress the group starts at the end of its topics"
-    )

@@ -323,7 +323,7 @@ class Promotion:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
         stored = [with_pieces(each.point, state.pieces) for each in map(state.point_of, mirrors) if each]
         points = stored if self.source_groups is None else [self.source_groups]
-        await self._set_groups(points, mirrors, state, self._report, dry_run=dry_run)
+        await self._set_groups(points, mirrors, self._report, dry_run=dry_run)
 
     async def _remember(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
         """Store the offsets that are about to be cut, so that a repeated run also continues above them, and

@@ -8,10 +8,8 @@ from streamkeep._cluster.client import Client
 from streamkeep.mirror import codes
 from streamkeep.mirror.catalog import admin_of, groups_with_members
 from streamkeep.mirror.copying.group_offsets import CopiedGroups, commit_groups
-from streamkeep.mirror.copying.moved_groups import CopiedOffsets
 from streamkeep.mirror.operations.plans import Report, refuse
 from streamkeep.mirror.progress.points import group_names
-from streamkeep.mirror.progress.state import LinkState
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError
 from streamkeep_common.findings import Finding, Severity
 from streamkeep_common.share_groups import owning_group
@@ -23,7 +21,6 @@ async def move_groups(
     client: Client,
     points: Sequence[RestorePoint],
     mirrors: Sequence[TopicInfo],
-    state: LinkState,
     report: Report,
     *,
     is_exact: bool,
@@ -36,9 +33,8 @@ async def move_groups(
     `keep_ahead`, also raise it for a group without members that `report` says would skip records.
     """
     by_name = {each.name: each for each in mirrors}
-    timeout_s, given = client.request_timeout_s, CopiedOffsets(state, mirrors)
     copied = await commit_groups(
-        client, points, by_name, timeout_s=timeout_s, validate_only=dry_run, copied=given
+        client, points, by_name, timeout_s=client.request_timeout_s, validate_only=dry_run
     )
     for error in copied.failed.values():
         if error.retriable or isinstance(error, StaleMirrorVersionError):
@@ -47,10 +43,6 @@ async def move_groups(
     if is_exact:
         refuse(codes.rated(failures, Severity.ERROR, {codes.GROUP_NOT_SET}))
         await _check_active(client, copied, points, mirrors)
-    # The comparison cannot know that a group which is ahead will be moved back.
-    report.details = [
-        it for it in report.details if it.kind != codes.GROUP_AHEAD or it.group not in copied.rewound
-    ]
     if not keep_ahead:
         ahead = [each for each in report.details if each.kind == codes.GROUP_AHEAD]
         moved = await groups_with_members(client, {each.group or "" for each in ahead})
@@ -68,8 +60,6 @@ async def move_groups(
 def _of_outcome(copied: CopiedGroups) -> Iterator[Finding]:
     for kind, groups in (
         (codes.GROUP_ACTIVE, copied.active),
-        (codes.GROUP_REWOUND, copied.rewound),
-        (codes.QUEUE_UNLIMITED, copied.unlimited_queues),
         (codes.QUEUE_KEPT, copied.kept_queues),
         (codes.GROUP_CONFIGS_KEPT, copied.kept_configs),
     ):

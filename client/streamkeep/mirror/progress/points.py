@@ -16,7 +16,7 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image.features import MIN_FEATURE_LEVEL
 from streamkeep_common.limits import KIB
 from streamkeep_common.packed_queues import pack
 from streamkeep_common.share_groups import owning_group
@@ -229,7 +229,7 @@ def _add_state(added: GroupPoint, group: GroupPoint, *, has_room: bool) -> None:
         added.packed_queue.CopyFrom(group.packed_queue)
     elif group.is_queue_whole and not has_room:
         pieces = [pack(group.queue_state)]
-        added.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=RECOVERY_FEATURE_LEVEL))
+        added.packed_queue.CopyFrom(PackedQueue(pieces=pieces, feature_level=MIN_FEATURE_LEVEL))
 
 
 def _add_configs(point: RestorePoint, parts: Sequence[RestorePoint]) -> None:

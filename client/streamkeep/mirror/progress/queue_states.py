@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.packed_queues import pieces_in
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, QueuePiece, RestorePoint
@@ -20,18 +19,14 @@ Pieces = Mapping[bytes, bytes]
 
 def needed_level(point: RestorePoint) -> int:
     """Return the feature level at which a cluster can load all the states in `point`."""
-    return max((_needed_level(each) for each in point.groups), default=0)
+    return max((each.packed_queue.feature_level for each in point.groups), default=0)
 
 
 def limit_to_level(point: RestorePoint, level: int) -> None:
     """Mark the queues as partial whose whole states a cluster at this feature level cannot load."""
-    for group in (each for each in point.groups if _needed_level(each) > level):
+    for group in (each for each in point.groups if each.packed_queue.feature_level > level):
         group.ClearField("packed_queue")
         group.is_queue_whole = False
-
-
-def _needed_level(group: GroupPoint) -> int:
-    return RECOVERY_FEATURE_LEVEL if group.is_queue_whole else group.packed_queue.feature_level
 
 
 def partial_queues(point: RestorePoint, pieces: Pieces) -> Iterator[tuple[str, int]]:
@@ -46,7 +41,7 @@ def jobs_at_risk(group: GroupPoint, point: RestorePoint) -> int:
     """Return at most how many finished jobs run again if a queue resumes at its lowest unfinished offsets."""
     if group.HasField("finished_jobs"):
         return group.finished_jobs
-    # A broker or a link of 0.5.0 does not tell, so every later record counts, up to the queue's total.
+    # Some stored points lack the count, so every later record counts, up to the queue's total.
     ends = {
         (topic.topic, number): each.end_offset
         for topic in point.topics

@@ -46,7 +46,7 @@ LOOKUP_TIMEOUT_S = 5.0
 QUEUE_STATE_BYTES = 16 * KIB
 """The largest state of a work queue that a running link copies in the plain form, every second."""
 PLAIN_QUEUE_BYTES = 1_024 * KIB
-"""The same for a switchover or a backup. Brokers and clients of 0.5.0 know only that form."""
+"""The same for a switchover or a backup."""
 WHOLE_QUEUE_BYTES = MAX_QUEUE_BYTES
 """The largest state that is copied at all. It is packed if it is too large for the plain form."""
 

@@ -24,7 +24,7 @@ def test_a_count_that_may_span_a_forgotten_gap_is_an_upper_bound(state, generati
     topic.mirror.promotions.add(offset=offsets)
     topic.settings.add(name="retention_bytes", value="1")
     logs = {TopicPartition("t", 0): Log(0, offsets, offsets, record_bytes=1)}
-    reader = Reader("q", "queue", Policy.of(topic, can_name=True), {0: 0}, offsets, logs=logs)
+    reader = Reader("q", "queue", Policy.of(topic), {0: 0}, offsets, logs=logs)
     assert holder_fields(reader)["unread_records"] == offsets
     text = notices_of([reader], None)[0].problem
     assert (f"up to {offsets} unfinished" in text, "failover" in text) == (is_bound, is_bound)

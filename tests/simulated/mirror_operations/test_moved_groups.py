@@ -1,21 +1,14 @@
-"""In clusters whose brokers do not mark a group's own commits, a link still does not undo them silently."""
-
-from dataclasses import replace
+"""A link does not undo the commits that a group has made in a mirror itself."""
 
 import pytest
 
 from streamkeep import Consumer
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
-from tests.simulated.mirror_operations.scenes import fail_over, mirrored, said
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored
 from tests.simulator.regions import in_two_regions
 
 FOLLOWS_S = 3
-
-
-@pytest.fixture(autouse=True)
-def _level_10(monkeypatch):
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 10)
 
 
 async def read(region, group="g"):
@@ -47,21 +40,6 @@ def test_the_link_follows_a_reset_but_keeps_a_commit_in_the_mirror_even_after_a_
         assert warning.startswith("group g has read further") and await west.offset("t") == 9
 
     story()
-
-
-@in_two_regions
-async def test_a_group_that_the_link_has_never_copied_is_kept_or_named(regions):
-    east, west, config = regions.east, regions.west, regions.config("t")
-    await east.admin.create_topic("t", partitions=1)
-    await east.write("t", [b"old"] * 10)
-    await regions.run_link(replace(config, groups=()))
-    await read(west, "reader")
-    await west.admin.alter_group_offsets("set", {("t", 0): 5})
-    for group in ("reader", "set"):
-        await east.admin.alter_group_offsets(group, {("t", 0): 1})
-    report = await regions.operate(switchover, config, keep_ahead=True)
-    assert said(report) == ["group-ahead t 0 reader", "group-rewound set"]
-    assert [await west.offset("t", each) for each in ("reader", "set")] == [10, 1]
 
 
 @in_two_regions
