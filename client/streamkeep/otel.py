@@ -42,11 +42,14 @@ from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import BaseJob, Postpone
+from streamkeep_common.client_log import get_logger
 
 MAX_LINKS = 128
 """OpenTelemetry's default limit on the number of links in a span. It silently drops links beyond this."""
 
 _PROPAGATOR = TraceContextTextMapPropagator()
+
+_logger = get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +71,15 @@ class TracingProducer(ProducerInterceptor):
 
     def on_send(self, record: ProducerRecord[Any, Any]) -> ProducerRecord[Any, Any]:
         """Start a span for the record, and return a copy of the record with the span's context in its
-        headers.
+        headers. If tracing fails, the error is logged, and the record is sent as it is.
         """
+        try:
+            return self._traced(record)
+        except Exception:
+            _logger.exception("a record for topic '%s' is sent without a span", record.topic)
+            return record
+
+    def _traced(self, record: ProducerRecord[Any, Any]) -> _Traced:
         span = self._tracer.start_span(
             f"send {record.topic}",
             kind=SpanKind.PRODUCER,

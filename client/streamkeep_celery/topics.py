@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from kombu.exceptions import OperationalError
 
 from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
+from streamkeep.blocking.producer import close_quietly
 from streamkeep.errors import (
     AuthorizationFailedError,
     BufferFullError,
@@ -48,8 +49,8 @@ class Topics:
         self._notice_topics: set[OwnTopic] = set()
 
     def close(self) -> None:
-        self._notices.close(timeout_ms=CLOSE_TIMEOUT_MS)
-        self._producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
+        close_quietly(self._notices, timeout_ms=CLOSE_TIMEOUT_MS)
+        close_quietly(self._producer, timeout_ms=CLOSE_TIMEOUT_MS)
         self._admin.close()
 
     # --- writing ---

@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from streamkeep.producer.loop_end import forget_loop
 from streamkeep_common.server.metrics import Metrics
 from tests.simulator.clock import SimClock
 from tests.simulator.loop import SimLoop
@@ -104,6 +105,7 @@ def _bury(loop: SimLoop, simulation: Simulation) -> None:
     loop.set_exception_handler(lambda _loop, _context: None)
     loop.after_step = None
     loop.allow(BURIAL_STEPS)
+    forget_loop(loop)  # Nobody is left to take the records of unclosed producers.
     for process in simulation.processes:
         process.rise(loop)
     while tasks := asyncio.all_tasks(loop):

@@ -266,7 +266,7 @@ class MetadataCache:
             self._wanted[name] = None
         if self._next_round is None:
             self._next_round = asyncio.get_running_loop().create_future()
-        if self._asking is None:
+        if self._asking is None or self._asking.done():  # An ending loop may cancel it before it starts.
             self._asking = start_task(self._ask(), name="streamkeep-metadata")
         return self._next_round
 

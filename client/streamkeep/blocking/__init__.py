@@ -15,8 +15,8 @@ All clients share one event loop in a daemon thread, which starts on first use. 
 that loop and returns. Consumers receive records from it a batch at a time.
 
 Ctrl-C interrupts any wait immediately. Records that `send` has accepted are still delivered, when the `with`
-block ends or by `flush` or `close`. At exit, the interpreter waits one second for them and issues a
-ResourceWarning for each unclosed client. A child process that ends in an orderly way waits up to 30 seconds.
+block ends or by `flush` or `close`. At exit, a process waits for them as `close` would (for one second after
+Ctrl-C), and issues a ResourceWarning for each unclosed client.
 
 Forked children and gevent need the `fork` extra. A `Producer`, `Admin` or `Client` that a child inherits
 starts afresh there, without its parent's buffer, connections or producer id. A consumer or transactional

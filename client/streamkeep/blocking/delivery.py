@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from functools import partial
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, overload
 
 from streamkeep.blocking.portal import PORTAL
@@ -15,7 +14,8 @@ from streamkeep_common.errors import StreamkeepError
 class Delivery:
     """The outcome of one sent record. `result` waits for its `RecordMetadata` or raises its error.
 
-    The record is delivered whether or not you wait for it, and abandoning a wait does not cancel it.
+    The record is delivered whether or not you wait for it, and abandoning a wait does not cancel it. An
+    error that you do not get from here is raised by the producer's `flush` or `close`.
     """
 
     __slots__ = ("_index", "_staged")
@@ -25,7 +25,7 @@ class Delivery:
     def __repr__(self) -> str:
         outcome = "pending, call result() for its RecordMetadata"
         if self.done():
-            outcome = repr(self.exception() or self._staged.result(self._index))
+            outcome = repr(self._staged.peek_error(self._index) or self._staged.result(self._index))
         return f"<Delivery to {self._staged.topic}: {outcome}>"
 
     def done(self) -> bool:
@@ -91,14 +91,14 @@ class Deliveries(Sequence[Delivery]):
         still be delivered.
         """
         if not self.done():
-            _wait(partial(_all, dict.fromkeys(delivery._staged for delivery in self._items)), timeout_ms)
+            _wait(self._all, timeout_ms)
         for _, error in self.failures()[:1]:
             raise error.with_traceback(None)
 
-
-async def _all(batches: Iterable[StagedRecords]) -> None:
-    for staged in batches:
-        await staged.wait_for_all()
+    async def _all(self) -> None:
+        batches = dict.fromkeys(delivery._staged for delivery in self._items)
+        if any([await staged.wait_for_all() for staged in batches]):
+            self.failures()  # The waiting thread will raise one, so another thread's `flush` must not.
 
 
 def _wait(work: Callable[[], Coroutine[Any, Any, None]], timeout_ms: int | None) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Any, ParamSpec, Protocol, Self, TypeVar
@@ -92,8 +93,13 @@ class OwnedResource:
             self.end()
 
     async def deliver(self) -> None:
-        if self._deliver is not None:
-            await (self._deliver() if self._closing is None else asyncio.shield(self._closing))
+        if self._deliver is None:
+            return
+        if self._closing is None:
+            with suppress(ClosedError):  # Another thread is closing the producer, which delivers too.
+                await self._deliver()
+        if self._closing is not None:
+            await asyncio.wait([self._closing])
 
     def warn_unclosed(self) -> None:
         if not self._is_over:
@@ -108,8 +114,15 @@ class OwnedResource:
 
     def _begin_to_close(self) -> None:
         if self._closing is None:
-            self._closing = start_task(self._thing.close())
+            self._closing = start_task(self._close())
             self._closing.add_done_callback(lambda _closed: PORTAL.unregister(self))
+
+    async def _close(self) -> None:
+        # A function that returns drops a shared client together with its producers, which still need it.
+        for user in PORTAL.resources():
+            if isinstance(user, OwnedResource) and user._shared is self:
+                await user.deliver()
+        await self._thing.close()
 
 
 class Handle(ABC):

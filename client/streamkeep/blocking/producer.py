@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -30,13 +31,15 @@ from streamkeep.producer.arguments import (
 from streamkeep.producer.delivery import RecordMetadata
 from streamkeep.producer.due import Due, DueTimes, if_given
 from streamkeep.producer.encoding import RecordEncoder
-from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
+from streamkeep.producer.interceptors import ProducerInterceptor, checked_interceptors, passages_of
 from streamkeep.producer.job_ids import check_knowable, id_of_sent, keeps_timestamps
+from streamkeep.producer.loop_end import INTERRUPTED_MS
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, options_of
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
 from streamkeep.producer.transactions.offsets import TransactionJobs, input_of
 from streamkeep.producer.transactions.state import TransactionState
+from streamkeep.producer.unseen import is_failure
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition
@@ -48,11 +51,6 @@ from streamkeep_common.seams.network import Network
 
 if TYPE_CHECKING:
     from streamkeep.blocking.consumer import Consumer
-
-_INTERRUPTED_CLOSE_MS = 1_000
-"""How long a producer's `with` block keeps sending queued records after Ctrl-C. A second Ctrl-C stops it at
-once.
-"""
 
 # Typed as object, or the type checker would conclude that a value of type V is never bytes.
 _PLAIN: object = bytes
@@ -75,7 +73,8 @@ class Producer(Handle, Generic[K, V]):
 
     The producer is thread-safe and preserves each thread's order. Call `start` and `close`, or use a `with`
     statement, which delivers the buffered records on exit (for at most a second after Ctrl-C). Ctrl-C
-    interrupts any wait immediately; records that `send` has accepted are still delivered.
+    interrupts any wait immediately; records that `send` has accepted are still delivered. A producer that is
+    still open when the program ends delivers them then, but can only log failures.
     """
 
     @overload
@@ -142,6 +141,7 @@ class Producer(Handle, Generic[K, V]):
         self._interceptors = checked_interceptors(interceptors)
         self._is_raw = key_serializer is BYTES and value_serializer is BYTES and not interceptors
         self._is_started = False
+        self._handled_at_start: BaseException | None = None
         super().__init__(self._pump, bootstrap, deliver=self._pump.deliver)
 
     def _open(self) -> None:
@@ -173,7 +173,7 @@ class Producer(Handle, Generic[K, V]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         interrupted = isinstance(error, KeyboardInterrupt)
-        self.close(timeout_ms=_INTERRUPTED_CLOSE_MS if interrupted else None)
+        self._close(INTERRUPTED_MS if interrupted else None, raises=not is_failure(error))
 
     def start(self) -> None:
         """Start the producer, like `streamkeep.Producer.start`. Raises ClosedError after `close`."""
@@ -181,7 +181,8 @@ class Producer(Handle, Generic[K, V]):
         self._call(self._pump.start)
         if self._encoder.unprepared:
             self._call(self._encoder.prepare)
-        self._is_started = True
+        if not self._is_started:
+            self._is_started, self._handled_at_start = True, sys.exception()
 
     def close(self, *, timeout_ms: int | None = None) -> None:
         """Deliver the buffered records, then release all resources.
@@ -189,8 +190,17 @@ class Producer(Handle, Generic[K, V]):
         Waits up to `timeout_ms` (default: until every delivery succeeds or fails). Records that are
         undelivered by then, or when Ctrl-C interrupts the wait, fail with ClosedError. Concurrent calls all
         wait until the producer is closed, and the shortest timeout applies.
+
+        Then raises unseen failures as `flush` does, unless that would hide another exception, as in the
+        `finally` block of a program that is failing.
         """
+        current = sys.exception()
+        self._close(timeout_ms, raises=current is self._handled_at_start or not is_failure(current))
+
+    def _close(self, timeout_ms: int | None, *, raises: bool) -> None:
         self._leave(self._pump.close, timeout_ms=timeout_ms)
+        if raises and not self._is_out_of_reach:  # A parent's failures are not its child's.
+            self._on_loop._raise_unseen_now()
 
     def send(
         self,
@@ -401,10 +411,12 @@ class Producer(Handle, Generic[K, V]):
     def flush(self) -> None:
         """Send the buffered records now and wait until each is acknowledged or has failed.
 
-        `flush` does not raise delivery errors. They are logged, and raised by each record's `Delivery`.
+        Raises if records have failed whose errors no thread has got from their deliveries, or from an earlier
+        `flush`. The error has the class of the first failure, and says how many records have failed, and why.
         """
         self._check_started()
         self._call(self._pump.flush, self._staging.mark())
+        self._on_loop._raise_unseen_now()
 
     def partitions_for(self, topic: str) -> int:
         """Return the number of partitions of a topic. Afterwards `send_nowait` can be used for that topic."""
@@ -473,7 +485,7 @@ class Producer(Handle, Generic[K, V]):
         """Pass records through the interceptors and serializers, and queue them for the event loop. All
         records are validated before any is queued. Also returns them as they were queued.
         """
-        passages = [Passage(self._interceptors, record) for record in given]
+        passages = passages_of(self._interceptors, given)
         deliveries: list[Delivery] = []
         try:
             records = [self._encoder.record(passage.record, index) for index, passage in enumerate(passages)]
@@ -527,6 +539,11 @@ class Producer(Handle, Generic[K, V]):
         self._staging.check_open()
         if not self._is_started:
             raise RuntimeError("use the producer with 'with', or call its start() first")
+
+
+def close_quietly(producer: Producer[Any, Any], *, timeout_ms: int | None = None) -> None:
+    """Close a producer without raising its failures, like the asyncio producer's function of this name."""
+    producer._close(timeout_ms, raises=False)
 
 
 def _row(record: ProducerRecord[bytes, bytes]) -> Row:

@@ -12,11 +12,12 @@ from functools import partial
 from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.consumer.member import Member
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.producer.retentions import Retentions
 from streamkeep.producer.started import note_closed, note_started
 from streamkeep.producer.transactions.offsets import TransactionJobs
 from streamkeep.producer.transactions.state import INTERRUPTED_ABORT_TIMEOUT_S, Phase, TransactionState
+from streamkeep.producer.unseen import count_of_records
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import ClosedError, StreamkeepError
 from streamkeep_common.tasks import cancel_and_wait, start_task
@@ -36,6 +37,8 @@ _PERHAPS_TAKEN = "the producer was closed while accepting the record, which may 
 
 class LoopProducer(Producer[bytes, bytes]):
     """The asyncio producer that a blocking producer wraps."""
+
+    _delivers_at_loop_end = False  # The portal does that.
 
     def __del__(self) -> None:
         """Do nothing, because the blocking wrapper already warns about an unclosed producer."""
@@ -88,7 +91,7 @@ class Pump:
         records. By default, flush all.
         """
         await (self.staging.mark() if behind is None else behind).wait_until_taken()
-        await self.producer.flush()
+        await self.producer._running().flush()  # The calling thread raises the failures.
 
     async def deliver(self) -> None:
         """Like `flush`, but do nothing unless the producer is running."""
@@ -167,7 +170,7 @@ class Pump:
         finally:
             await self._stop()
             left_ms = None if deadline_s is None else max(0, round((deadline_s - loop.time()) * 1_000))
-            await self.producer.close(timeout_ms=left_ms)
+            await close_quietly(self.producer, timeout_ms=left_ms)
 
     async def _stop(self) -> None:
         await cancel_and_wait(self._working)
@@ -228,10 +231,9 @@ class Pump:
         if staged.count:
             self.producer.count_failed(staged.count, staged.size_bytes())
             self._report_failure(staged, staged.count, error)
-        staged.refuse(error)
+        staged.refuse(error, self.producer._unseen)
 
     def _report_failure(self, staged: StagedRecords, count: int, error: StreamkeepError) -> None:
         if self._transaction is not None:
             self._transaction.fail(error)
-        what = "1 record" if count == 1 else f"{count} records"
-        _logger.warning("%s for topic '%s' failed: %s", what, staged.topic, error)
+        _logger.warning("%s for topic '%s' failed: %s", count_of_records(count), staged.topic, error)

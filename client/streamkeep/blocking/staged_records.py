@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from streamkeep.blocking.latch import Latch
@@ -19,13 +17,15 @@ from streamkeep.producer.arguments import HeadersArgument, header_pairs, record_
 from streamkeep.producer.delivery import (
     Deliveries,
     Delivery,
-    Receipt,
     RecordMetadata,
-    delivery_of,
+    failed_deliveries,
+    peek_error,
+    wait_for_outcomes,
     watch,
 )
 from streamkeep.producer.interceptors import Passage
 from streamkeep.producer.producer import Producer
+from streamkeep.producer.unseen import UnseenFailures
 from streamkeep_common.errors import StreamkeepError, UnknownPartitionError
 from streamkeep_common.forks import this_process
 from streamkeep_common.tasks import AutoResetEvent, start_task
@@ -34,6 +34,18 @@ Row: TypeAlias = tuple[bytes | None, bytes | None, HeadersArgument | None, int |
 """One queued record: its value, key, headers, timestamp in ms and partition. The fields form one tuple so
 that Ctrl-C cannot leave half a record appended.
 """
+
+
+class _Waiter(Latch):
+    """Wakes a thread that waits for a record's outcome."""
+
+    is_awaited = True
+    """False once the thread has given up, after a timeout or Ctrl-C."""
+
+    def wake(self, delivery: Delivery) -> None:
+        if self.is_awaited:
+            delivery.exception()  # This thread will raise it, so another thread's `flush` must not.
+        self.open()
 
 
 class StagedRecords:
@@ -46,7 +58,6 @@ class StagedRecords:
     __slots__ = (
         "_wanted",
         "deliveries",
-        "error",
         "has_woken_loop",
         "passages",
         "process",
@@ -65,13 +76,12 @@ class StagedRecords:
         interceptors of the send's result.
         """
         self.deliveries: Sequence[Delivery] | None = None
-        self.error: StreamkeepError | None = None
         self.strays: list[StreamkeepError] = []
         """The errors of individual records whose partitions no longer exist."""
         self.stray_bytes = 0
         self.taken = asyncio.Event()
         """Set once the producer has accepted or rejected the records."""
-        self.waiters: list[tuple[int, Latch]] = []
+        self.waiters: list[tuple[int, _Waiter]] = []
         """For each thread that waits: its record's index, and the latch that wakes it. Unlike the other
         fields, this one is modified in place: threads only append, and the event loop only pops.
         """
@@ -97,9 +107,9 @@ class StagedRecords:
             passage.watch(self.deliveries[index])
         self.taken.set()
 
-    def refuse(self, error: StreamkeepError) -> None:
+    def refuse(self, error: StreamkeepError, unseen: UnseenFailures) -> None:
         """Fail these records with `error`. They were never passed to the asyncio producer."""
-        self.error = error
+        self.deliveries = failed_deliveries(self.topic, self.count, error, unseen)
         for _, passage in self.passages:
             passage.failed(error)
         self.taken.set()
@@ -111,18 +121,17 @@ class StagedRecords:
     # --- delivery results ---
 
     def done(self, index: int) -> bool:
-        if self.deliveries is None:
-            return self.error is not None
-        return self.deliveries[index].done()
+        return self.deliveries is not None and self.deliveries[index].done()
 
     def exception(self, index: int) -> StreamkeepError | None:
-        return self.error if self.deliveries is None else self.deliveries[index].exception()
+        return None if self.deliveries is None else self.deliveries[index].exception()
+
+    def peek_error(self, index: int) -> StreamkeepError | None:
+        return None if self.deliveries is None else peek_error(self.deliveries[index])
 
     def result(self, index: int) -> RecordMetadata:
         """Return the metadata of a completed record, or raise its error."""
-        if self.error is not None:
-            raise self.error.with_traceback(None)
-        assert self.deliveries is not None, "a completed record must have been passed to the producer"
+        assert self.deliveries is not None, "a completed record has a delivery"
         return self.deliveries[index].result()
 
     def wait(self, index: int, timeout_ms: int | None) -> bool:
@@ -132,37 +141,32 @@ class StagedRecords:
         """
         PORTAL.check_may_block()
         self._check_process()
-        ended = Latch()
+        ended = _Waiter()
         if timeout_ms == 0:  # A poll leaves no waiter behind. Under gevent, the latch lets the loop run.
             return ended.wait(0)
         self.waiters.append((index, ended))
         # This is checked after the append: if the records are taken later, `Pump` will find the waiter.
         if self.taken.is_set() or not self.has_woken_loop:
             PORTAL.post(self.serve_waiters)
-        return ended.wait(float("inf") if timeout_ms is None else timeout_ms / 1_000)
+        try:
+            return ended.wait(float("inf") if timeout_ms is None else timeout_ms / 1_000)
+        finally:
+            ended.is_awaited = False
 
     def serve_waiters(self) -> None:
         """Arrange for each waiting thread to be woken by its record's outcome. This runs on the loop."""
         if not self.taken.is_set():
             self._wanted.set()
             return
+        assert self.deliveries is not None, "records that were taken have deliveries"
         while self.waiters:
             index, ended = self.waiters.pop()
-            if self.deliveries is None:
-                ended.open()
-            else:
-                watch(self.deliveries[index], partial(_wake, ended))
+            watch(self.deliveries[index], ended.wake)
 
-    async def wait_for_all(self) -> None:
-        """Wait on the loop until every record has succeeded or failed."""
+    async def wait_for_all(self) -> bool:
+        """Wait on the loop until every record has succeeded or failed, and return whether any has failed."""
         await self.wait_until_taken()
-        with suppress(StreamkeepError):
-            if isinstance(self.deliveries, Deliveries):
-                await self.deliveries
-        for delivery in self.deliveries or ():
-            if not delivery.done():
-                with suppress(StreamkeepError):
-                    await delivery
+        return await wait_for_outcomes(self.deliveries or ())
 
     async def wait_until_taken(self) -> None:
         """Wait until the asyncio producer has taken these records from the queue, and has either accepted or
@@ -176,10 +180,6 @@ class StagedRecords:
     def _check_process(self) -> None:
         if not self.process.flag[0]:
             raise RuntimeError("this process was forked after the send, whose outcome only its parent learns")
-
-
-def _wake(ended: Latch, _delivery: Delivery) -> None:
-    ended.open()
 
 
 class StagedValues(StagedRecords):
@@ -263,9 +263,7 @@ class StagedRows(StagedRecords):
         except UnknownPartitionError as error:  # fail only this record: others were already sent
             self.strays.append(error)
             self.stray_bytes += _row_size(row)
-            receipt = Receipt(self.topic, partition or 0, timestamp_ms or 0)
-            receipt.fail(0, 1, error)
-            return delivery_of(receipt, 0)
+            return failed_deliveries(self.topic, 1, error, producer._unseen)[0]
 
 
 def _row_size(row: Row) -> int:
@@ -323,9 +321,9 @@ class StagedColumns(StagedRecords):
         self.refusal = giving.exception()
         return giving.result() if self.refusal is None else ()
 
-    def refuse(self, error: StreamkeepError) -> None:
+    def refuse(self, error: StreamkeepError, unseen: UnseenFailures) -> None:
         self.refusal = error
-        super().refuse(error)
+        super().refuse(error, unseen)
 
     def recall_unless_taken(self) -> None:
         """Cancel the sending of these records, unless the asyncio producer has already taken them.

@@ -6,16 +6,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 
 class ConsumerInterceptor:
     """Intercepts the batches that a consumer returns. Subclass it and pass `Consumer(interceptors=[...])`.
 
     Interceptors run in the consumer's task, in the order given, and each receives the result of the previous
-    one. If an interceptor raises, the exception is logged and the batch is passed on unchanged.
+    one. If an interceptor raises, so does the read. No record is skipped: the next read tries the same batch.
     """
 
     def on_consume(self, batch: ConsumedBatch[Any, Any]) -> ConsumedBatch[Any, Any]:
@@ -33,12 +30,8 @@ def intercept(
     """Pass a batch through all interceptors in order."""
     source = batch.source
     for interceptor in interceptors:
-        try:
-            answer = interceptor.on_consume(batch)
-            if not isinstance(answer, ConsumedBatch):
-                raise TypeError(f"on_consume must return a ConsumedBatch, not {type(answer).__name__}")
-            batch = answer
-        except Exception:
-            _logger.exception("interceptor %r failed on a batch from %s", interceptor, batch.topic_partition)
+        batch = interceptor.on_consume(batch)
+        if not isinstance(batch, ConsumedBatch):
+            raise TypeError(f"on_consume must return a ConsumedBatch, not {type(batch).__name__}")
     batch.finished, batch.source = True, source
     return batch

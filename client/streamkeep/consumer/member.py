@@ -809,7 +809,7 @@ class Member:
                     return
                 taken = self.truncate(taken, room)
                 batch = self._prepare(taken)
-            except StreamkeepError as error:
+            except Exception as error:  # An interceptor may raise anything.
                 if isinstance(error, RecordDecodeError) and taken is not None:
                     self.put_back_undecodable(taken.split(error.offset + 1)[0])
                 return
@@ -928,7 +928,7 @@ class Member:
         try:
             decoded, failure = self._decoder.decode(batch)
             finished = intercept(self._interceptors, decoded) if len(decoded) else decoded
-        except BaseException:  # Ctrl-C or SystemExit in a serializer or an interceptor
+        except BaseException:  # an interceptor's error, or Ctrl-C or SystemExit in a serializer
             self.put_back(batch)
             raise
         if failure is not None:

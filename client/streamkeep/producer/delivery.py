@@ -12,6 +12,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, overload
 
+from streamkeep.producer.unseen import FailedRecords, UnseenFailures
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.records import Timestamps
 
@@ -41,6 +42,7 @@ class _Outcome:
     base_offset: int
     error: StreamkeepError | None
     may_be_stored: bool = True
+    failed: FailedRecords | None = None
 
 
 class Receipt:
@@ -64,8 +66,24 @@ class Receipt:
         """
         self._settle(_Outcome(first, first + count, base_offset, None))
 
-    def fail(self, first: int, count: int, error: StreamkeepError, *, may_be_stored: bool = True) -> None:
-        self._settle(_Outcome(first, first + count, UNKNOWN_OFFSET, error, may_be_stored))
+    def fail(
+        self,
+        first: int,
+        count: int,
+        error: StreamkeepError,
+        *,
+        may_be_stored: bool = True,
+        unseen: UnseenFailures | None = None,
+    ) -> None:
+        """Mark `count` records as failed. They count among `unseen` until the program has got their error."""
+        failed = None if unseen is None else unseen.add(self.topic, count, error)
+        self._settle(_Outcome(first, first + count, UNKNOWN_OFFSET, error, may_be_stored, failed))
+
+    def see(self, first: int, end: int) -> None:
+        """Note that the program has got the outcomes of the records from `first` up to `end` (exclusive)."""
+        for outcome in self._outcomes:
+            if outcome.failed is not None and first < outcome.end and outcome.first < end:
+                outcome.failed.see(max(first - outcome.first, 0), min(end, outcome.end) - outcome.first)
 
     def is_settled(self, index: int) -> bool:
         return self._outcome(index) is not None
@@ -80,6 +98,7 @@ class Receipt:
         if outcome is None:
             raise asyncio.InvalidStateError("the record is still pending; await its delivery")
         if outcome.error is not None:
+            self.see(index, index + 1)
             raise outcome.error.with_traceback(None)
         known = outcome.base_offset != UNKNOWN_OFFSET
         offset = outcome.base_offset + index - outcome.first if known else UNKNOWN_OFFSET
@@ -140,7 +159,8 @@ class Receipt:
 class Delivery:
     """The outcome of one sent record. `await` it to get its `RecordMetadata` or its delivery error.
 
-    Awaiting is optional: the record is delivered regardless. Cancelling the wait does not withdraw it.
+    Awaiting is optional: the record is delivered regardless. Cancelling the wait does not withdraw it. An
+    error that you do not get from here is raised by the producer's `flush` or `close`.
     """
 
     __slots__ = ("_index", "_receipt")
@@ -151,7 +171,7 @@ class Delivery:
         receipt = self._receipt
         outcome = "pending, await it for its RecordMetadata"
         if self.done():
-            outcome = repr(self.exception() or self.result())
+            outcome = repr(peek_error(self) or self.result())
         return f"<Delivery to {receipt.topic}-{receipt.partition}: {outcome}>"
 
     def done(self) -> bool:
@@ -164,7 +184,10 @@ class Delivery:
 
     def exception(self) -> StreamkeepError | None:
         """Return the delivery error, or None if the record is acknowledged or still pending."""
-        return self._receipt.error(self._index)
+        error = self._receipt.error(self._index)
+        if error is not None:
+            self._receipt.see(self._index, self._index + 1)
+        return error
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         receipt, index = self._receipt, self._index
@@ -183,6 +206,11 @@ def delivery_of(receipt: Receipt, index: int) -> Delivery:
     delivery._receipt = receipt
     delivery._index = index
     return delivery
+
+
+def peek_error(delivery: Delivery) -> StreamkeepError | None:
+    """Like `exception`, for an observer: `flush` and `close` will still raise the error."""
+    return delivery._receipt.error(delivery._index)
 
 
 def watch(delivery: Delivery, callback: Callable[[Delivery], None]) -> None:
@@ -237,6 +265,14 @@ class Deliveries(Sequence[Delivery]):
         yield from self._wait().__await__()
 
     async def _wait(self) -> None:
+        first_error = await self._settled()
+        if first_error is not None:
+            for receipt, first, inputs in self._spans:
+                receipt.see(first, first + len(inputs))
+            raise first_error.with_traceback(None)
+
+    async def _settled(self) -> StreamkeepError | None:
+        """Wait for all outcomes, and return the first error."""
         first_error: StreamkeepError | None = None
         for receipt, first, inputs in self._spans:
             index, end = first, first + len(inputs)
@@ -244,8 +280,7 @@ class Deliveries(Sequence[Delivery]):
                 await receipt.wait(index)
                 first_error = first_error or receipt.error(index)
                 index = receipt.settled_up_to(index)
-        if first_error is not None:
-            raise first_error.with_traceback(None)
+        return first_error
 
     def _deliveries(self) -> list[Delivery]:
         if self._items is None:
@@ -255,6 +290,22 @@ class Deliveries(Sequence[Delivery]):
                     by_input[index] = delivery_of(receipt, at)
             self._items = [by_input[index] for index in range(self._count)]
         return self._items
+
+
+async def wait_for_outcomes(deliveries: Sequence[Delivery]) -> bool:
+    """Wait until each record has an outcome, and return whether any has failed. The errors stay unseen."""
+    if isinstance(deliveries, Deliveries):
+        return await deliveries._settled() is not None
+    for delivery in deliveries:
+        await delivery._receipt.wait(delivery._index)
+    return any(map(peek_error, deliveries))
+
+
+def failed_deliveries(topic: str, count: int, error: StreamkeepError, unseen: UnseenFailures) -> Deliveries:
+    """Return the deliveries of records that have failed before they were in a batch."""
+    receipt = Receipt(topic, 0, 0)
+    receipt.fail(0, count, error, unseen=unseen)
+    return Deliveries(count, [Span(receipt, 0, range(count))])
 
 
 def may_be_stored(delivery: Delivery) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from streamkeep._program.user_functions import check_methods
-from streamkeep.producer.delivery import Delivery, RecordMetadata, watch
+from streamkeep.producer.delivery import Delivery, RecordMetadata, peek_error, watch
 from streamkeep.producer.record import ProducerRecord
 from streamkeep_common.client_log import get_logger
 
@@ -18,9 +18,10 @@ AnyRecord = ProducerRecord[Any, Any]
 class ProducerInterceptor:
     """Intercepts the records that a producer sends. Subclass it and pass `Producer(interceptors=[...])`.
 
-    Interceptors run on the event loop, in the order given, so keep them fast. An exception is logged, and the
-    record continues unchanged. Each `on_send` is followed by one `on_acknowledged` or `on_failed`, which
-    receives the same object that this interceptor returned.
+    Interceptors run on the event loop, in the order given, so keep them fast. If `on_send` raises, the record
+    is not sent, and the call that sent it raises that exception. Each `on_send` that returns is followed by
+    one `on_acknowledged` or `on_failed`, which receives the same object that this interceptor returned. Those
+    two only observe: their exceptions are logged, and `flush` and `close` still raise a failure.
     """
 
     def on_send(self, record: ProducerRecord[Any, Any]) -> ProducerRecord[Any, Any]:
@@ -50,17 +51,15 @@ class Passage:
 
     def __init__(self, interceptors: Sequence[ProducerInterceptor], record: AnyRecord) -> None:
         self._seen: list[tuple[ProducerInterceptor, AnyRecord]] = []
-        for interceptor in interceptors:
-            try:
-                answer = interceptor.on_send(record)
-                if not isinstance(answer, ProducerRecord):
-                    raise TypeError(f"on_send must return a ProducerRecord, not {type(answer).__name__}")
-                record = answer
-            except Exception:
-                _logger.exception(
-                    "interceptor %r failed in on_send for topic '%s'", interceptor, record.topic
-                )
-            self._seen.append((interceptor, record))
+        try:
+            for interceptor in interceptors:
+                record = interceptor.on_send(record)
+                if not isinstance(record, ProducerRecord):
+                    raise TypeError(f"on_send must return a ProducerRecord, not {type(record).__name__}")
+                self._seen.append((interceptor, record))
+        except BaseException as error:
+            self.failed(error)
+            raise
         self.record = record
 
     def watch(self, delivery: Delivery) -> None:
@@ -77,7 +76,7 @@ class Passage:
                 _logger.exception("interceptor %r failed in on_failed", interceptor)
 
     def _settled(self, delivery: Delivery) -> None:
-        error = delivery.exception()
+        error = peek_error(delivery)
         if error is not None:
             self.failed(error)
             return
@@ -87,3 +86,16 @@ class Passage:
                 interceptor.on_acknowledged(record, metadata)
             except Exception:
                 _logger.exception("interceptor %r failed in on_acknowledged", interceptor)
+
+
+def passages_of(interceptors: Sequence[ProducerInterceptor], records: Sequence[AnyRecord]) -> list[Passage]:
+    """Pass the records of one call through the interceptors. If one of them fails, all do."""
+    passages: list[Passage] = []
+    try:
+        for record in records:
+            passages.append(Passage(interceptors, record))  # noqa: PERF401 - the handler needs the list
+    except BaseException as error:
+        for passage in passages:
+            passage.failed(error)
+        raise
+    return passages

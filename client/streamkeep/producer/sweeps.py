@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
 from streamkeep_common.seams.clock import Clock
 
 SWEEPS_PER_TIMEOUT = 50
@@ -14,20 +12,25 @@ and needs time to read waiting responses.
 """
 
 
-async def sweeps(clock: Clock, timeout_s: float) -> AsyncIterator[float]:
-    """Yield the monotonic time, in seconds, whenever the producer should check for batches that have reached
-    the delivery timeout.
+class Sweeps:
+    """Says when the producer should check for batches that have reached the delivery timeout.
 
-    The first check after the process was stalled is skipped, because acknowledgements may be waiting unread.
+    It is no asynchronous generator, because a loop that is ending must start none; see `loop_end`.
     """
-    interval_s = min(MAX_INTERVAL_S, timeout_s / SWEEPS_PER_TIMEOUT)
-    now_s, stood_still = clock.monotonic(), False
-    while True:
-        began_s = now_s
-        await clock.sleep(max(interval_s, STANDSTILL_S) if stood_still else interval_s)
-        now_s = clock.monotonic()
-        # Being late twice in a row is not a stall but a slow event loop, which has had a chance to read
-        # responses.
-        stood_still = not stood_still and now_s - began_s >= interval_s + STANDSTILL_S
-        if not stood_still:
-            yield now_s
+
+    def __init__(self, clock: Clock, timeout_s: float) -> None:
+        self._clock = clock
+        self._interval_s = min(MAX_INTERVAL_S, timeout_s / SWEEPS_PER_TIMEOUT)
+
+    async def next(self) -> float:
+        """Wait for the next check, and return the monotonic time in seconds.
+
+        The first check after the process was stalled is postponed, because acknowledgements may be waiting
+        unread. Being late twice in a row is not a stall but a slow event loop, which has had a chance to read
+        responses.
+        """
+        began_s = self._clock.monotonic()
+        await self._clock.sleep(self._interval_s)
+        if self._clock.monotonic() - began_s >= self._interval_s + STANDSTILL_S:
+            await self._clock.sleep(max(self._interval_s, STANDSTILL_S))
+        return self._clock.monotonic()

@@ -18,7 +18,7 @@ from streamkeep._topics.dead_letters import (
     send_dead_letter,
 )
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import AnyJob, Reject, Retry, raw_job
 from streamkeep.queues.tracebacks import traceback_of
@@ -123,7 +123,7 @@ class LetterWriter:
 
     async def close(self) -> None:
         if self._producer is not None:
-            await self._producer.close(timeout_ms=0)
+            await close_quietly(self._producer, timeout_ms=0)
 
     async def _prepare(self) -> Producer:
         earlier_lookups = self._lookups

@@ -6,6 +6,7 @@ import asyncio
 from functools import cached_property
 
 from streamkeep import Client, Producer
+from streamkeep.producer.producer import close_quietly
 from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats, converter_for
@@ -35,7 +36,7 @@ class Caller:
 
     async def close(self) -> None:
         """Fail the publishes that are still waiting."""
-        await self.producer.close(timeout_ms=0)
+        await close_quietly(self.producer, timeout_ms=0)
 
     @cached_property
     def _converter(self) -> JsonConverter:

@@ -266,6 +266,7 @@ async def _send_all(
     import asyncio
 
     from streamctl.commands.produce.producing import LEAVE_TIMEOUT_MS
+    from streamkeep.producer.producer import close_quietly
 
     is_cut_short = False
     try:
@@ -274,7 +275,7 @@ async def _send_all(
         is_cut_short = True
         raise
     finally:
-        await producer.close(timeout_ms=LEAVE_TIMEOUT_MS)
+        await close_quietly(producer, timeout_ms=LEAVE_TIMEOUT_MS)
         note(_summary(sender, is_cut_short=is_cut_short))
         _warn_about_missing_keys(reader)
 

@@ -34,7 +34,7 @@ from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import AuthorizationFailedError, InvalidRequestError, OffsetOutOfRangeError
@@ -84,7 +84,7 @@ class SinkRun:
     async def run(self) -> None:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._consumer.close)
-            stack.push_async_callback(self._producer.close, timeout_ms=CLOSE_TIMEOUT_MS)
+            stack.push_async_callback(close_quietly, self._producer, timeout_ms=CLOSE_TIMEOUT_MS)
             stack.push_async_callback(self._writer.aclose)
             stack.callback(self._count_garbage)
             await self._open()

@@ -22,7 +22,7 @@ from streamkeep.mirror.logs.exposure import exposure
 from streamkeep.mirror.logs.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Delivery
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
@@ -294,7 +294,7 @@ class DivergedWriter:
 
     async def __aexit__(self, *_: object) -> None:
         if self._producer is not None:
-            await self._producer.close(timeout_ms=0)
+            await close_quietly(self._producer, timeout_ms=0)
 
     async def save(self, partition: TopicPartition, tail: Tail, end_offset: int, *, label: str) -> None:
         """Copy the committed records that the truncation described by `tail` loses, and wait until the copies

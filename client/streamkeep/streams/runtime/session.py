@@ -13,7 +13,7 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import UNKNOWN_OFFSET, Deliveries, last_of
-from streamkeep.producer.producer import Producer, RelayProducer
+from streamkeep.producer.producer import Producer, RelayProducer, close_quietly
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.offset_metadata import amended
 from streamkeep.streams.engine.state.store import Backend
@@ -105,7 +105,7 @@ class Session:
     async def start(self) -> None:
         self._resources.push_async_callback(self.member.close)
         for producer in filter(None, (self._plain, self._transactional)):
-            self._resources.push_async_callback(producer.close, timeout_ms=_CLOSE_TIMEOUT_MS)
+            self._resources.push_async_callback(close_quietly, producer, timeout_ms=_CLOSE_TIMEOUT_MS)
             await producer.start()
         self._resources.push_async_callback(cancel_and_wait, start_task(self._purge_regularly()))
         await join(self.member, self.deployment.layout.tied)

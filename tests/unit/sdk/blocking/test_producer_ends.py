@@ -75,7 +75,8 @@ def test_what_close_gives_up_fails() -> None:
         producer.send(topic, b"v").result()
         cluster.kill_broker(1)
         deliveries = [producer.send(topic, bytes(1_000)) for _ in range(33)]
-        producer.close(timeout_ms=10)
+        with pytest.raises(ClosedError, match="33 records"):
+            producer.close(timeout_ms=10)
         for delivery in deliveries:
             assert isinstance(delivery.exception(), ClosedError)
             with pytest.raises(ClosedError):
@@ -93,7 +94,8 @@ def test_columns_that_are_being_taken_when_the_producer_is_closed_are_refused() 
         def close() -> None:
             while producer.metrics().buffer_used_bytes < 30 * KIB:
                 pass
-            producer.close(timeout_ms=10)
+            with pytest.raises(ClosedError):
+                producer.close(timeout_ms=10)
 
         closing = threading.Thread(target=close)
         closing.start()
@@ -144,7 +146,8 @@ def test_records_that_were_not_even_taken_over_before_the_end_are_counted_in_the
     cluster.stop_broker(1)
     try:
         sent = [producer.send(topic, b"x" * 900) for _ in range(3)]  # buffered, being taken over, staged
-        producer.close(timeout_ms=1)
+        with pytest.raises(ClosedError, match="3 records"):
+            producer.close(timeout_ms=1)
     finally:
         cluster.start_broker(1)
     assert all(isinstance(delivery.exception(), ClosedError) for delivery in sent)

@@ -142,6 +142,7 @@ def test_the_shortest_time_that_a_producer_is_given_to_close_counts() -> None:
             assert not (patient.done() or hasty.done() or patient_too.done())
             await world.sleep(0.2)
             assert patient.done() and hasty.done() and patient_too.done()
+            assert sum(each.exception() is not None for each in (patient, hasty, patient_too)) == 1
             assert isinstance(delivery.exception(), ClosedError)
 
     in_world(story)

@@ -246,7 +246,8 @@ def test_records_for_partitions_that_are_gone_are_told_of(caplog: pytest.LogCapt
             staged.rows = [(b"a", None, None, None, 0), (b"b", None, None, None, 2)]
             pump._taken.append(staged)
             await pump._give_all()
-            await producer.flush()
+            with pytest.raises(UnknownPartitionError):
+                await producer.flush()
             assert [type(staged.exception(index)) for index in (0, 1)] == [
                 type(None),
                 UnknownPartitionError,

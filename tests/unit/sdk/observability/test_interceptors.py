@@ -57,7 +57,9 @@ class Recorder(ProducerInterceptor):
 
 class Broken(ProducerInterceptor):
     def on_send(self, record: AnyRecord) -> AnyRecord:
-        raise RuntimeError("on_send")
+        if record.value == b"bad":
+            raise RuntimeError("on_send")
+        return record
 
     def on_acknowledged(self, record: AnyRecord, metadata: RecordMetadata) -> None:
         raise RuntimeError("on_acknowledged")
@@ -108,7 +110,28 @@ def test_each_record_goes_through_all_in_order_and_its_outcome_is_told_to_each()
     in_world(story)
 
 
-def test_a_failing_interceptor_is_logged_and_the_record_goes_on_as_it_was(
+def test_a_failing_on_send_fails_the_call_and_sends_nothing() -> None:
+    async def story(world: World) -> None:
+        (log,) = world.cluster.create_topic("t")
+        before, after = Recorder(), Recorder()
+        async with world.client() as client:
+            async with Producer(client, interceptors=[before, Broken(), after]) as producer:
+                with pytest.raises(RuntimeError, match="on_send"):
+                    await producer.send("t", b"bad")
+                with pytest.raises(RuntimeError, match="on_send"):
+                    producer.send_nowait("t", b"bad")
+                with pytest.raises(RuntimeError, match="on_send"):
+                    await producer.send_many("t", [b"good", b"bad", b"good"])
+            async with Producer(client, interceptors=[Forgetful()]) as producer:
+                with pytest.raises(TypeError, match="on_send must return a ProducerRecord, not NoneType"):
+                    await producer.send("t", b"good")
+        assert log.values() == []
+        assert (len(before.sent), len(before.failed), len(after.sent), len(after.failed)) == (4, 4, 1, 1)
+
+    in_world(story)
+
+
+def test_an_interceptor_that_fails_to_observe_an_outcome_is_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def story(world: World) -> None:
@@ -118,7 +141,7 @@ def test_a_failing_interceptor_is_logged_and_the_record_goes_on_as_it_was(
             world.client() as client,
             Producer(
                 client,
-                interceptors=[Broken(), Forgetful(), recorder],
+                interceptors=[Broken(), recorder],
                 batch_bytes=100,
                 buffer_bytes=100,
             ) as producer,
@@ -132,8 +155,7 @@ def test_a_failing_interceptor_is_logged_and_the_record_goes_on_as_it_was(
     with caplog.at_level(logging.ERROR, "streamkeep.producer.interceptors"):
         in_world(story)
     told = [str(record.exc_info[1]) for record in caplog.records if record.exc_info]
-    assert "on_send" in told and "on_acknowledged" in told and "on_failed" in told
-    assert "on_send must return a ProducerRecord, not NoneType" in told
+    assert told == ["on_acknowledged", "on_failed"]
 
 
 def test_what_was_not_buffered_is_told_as_failed() -> None:
@@ -199,7 +221,8 @@ def test_what_was_buffered_and_never_delivered_is_told_once() -> None:
             world.kill_broker(1)
             for _ in range(3):
                 await producer.send("t", b"v")
-            await producer.close(timeout_ms=100)
+            with pytest.raises(ClosedError, match="3 records"):
+                await producer.close(timeout_ms=100)
         assert [type(error) for _, error in recorder.failed] == [ClosedError] * 3
         assert recorder.acknowledged == []
 
@@ -340,9 +363,7 @@ def test_reading_ends_at_its_end_where_an_interceptor_leaves_out_everything() ->
     in_world(story)
 
 
-def test_a_failing_consumer_interceptor_is_logged_and_the_batch_goes_on(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_failing_consumer_interceptor_fails_each_read() -> None:
     async def story(world: World) -> None:
         world.cluster.create_topic("t")
         async with world.client() as client:
@@ -350,8 +371,8 @@ def test_a_failing_consumer_interceptor_is_logged_and_the_batch_goes_on(
                 await producer.send("t", b"a")
             async with Consumer(client, interceptors=[BrokenConsumer()]) as consumer:
                 await consumer.assign([("t", 0)])
-                assert (await anext(consumer)).value == b"a"
+                for _ in range(2):
+                    with pytest.raises(RuntimeError, match="on_consume"):
+                        await anext(consumer)
 
-    with caplog.at_level(logging.ERROR, "streamkeep.consumer.interceptors"):
-        in_world(story)
-    assert "failed on a batch from t-0" in caplog.text
+    in_world(story)

@@ -65,7 +65,8 @@ def test_close_with_a_time_limit_tells_what_it_could_not_deliver() -> None:
             await producer.start()
             await lose_leader(world, client, producer)
             delivery = await producer.send("t", b"x")
-            await producer.close(timeout_ms=100)
+            with pytest.raises(ClosedError, match="1 record for topic 't' failed"):
+                await producer.close(timeout_ms=100)
             with pytest.raises(ClosedError):
                 await delivery
 
@@ -153,9 +154,7 @@ def test_what_a_closed_shared_client_left_undelivered_is_told_at_once() -> None:
     in_world(story)
 
 
-def test_a_forgotten_producer_tells_how_many_records_it_had_not_delivered(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_forgotten_producer_goes_on_delivering() -> None:
     async def story(world: World) -> None:
         world.cluster.create_topic("t", partitions=2)
         async with world.client() as client:
@@ -166,14 +165,11 @@ def test_a_forgotten_producer_tells_how_many_records_it_had_not_delivered(
             await client.metadata.refresh()
             for _ in range(3):
                 await producer.send("t", b"x", partition=1)
-            sender = producer._sender
-            assert sender is not None
             with pytest.warns(ResourceWarning, match="was not closed"):
                 del producer
                 await world.sleep(0.1)
                 gc.collect()
-            told = [record.getMessage() for record in caplog.records]
-            assert told == ["3 records may be lost: their producer was not closed"]
-            await sender.close()
+            world.cluster.move_leader("t", 1, 1)
+            await world.until(lambda: world.cluster.topics["t"][1].values() == [b"x"] * 3)
 
     in_world(story)

@@ -213,6 +213,8 @@ def test_a_refused_record_does_not_hold_up_those_behind_it() -> None:
                 await producer.send("t", b"refused", timestamp_ms=9_000_000)
                 await (await producer.send("t", b"taken", timestamp_ms=1_000_000))
             assert client.clock.monotonic() - began_s < 20 * 0.01
+            with pytest.raises(InvalidTimestampError, match="20 records"):
+                await producer.flush()
         assert log.values() == [b"warm"] + [b"taken"] * 20
 
     in_world(story)

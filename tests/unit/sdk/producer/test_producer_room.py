@@ -68,6 +68,8 @@ def test_a_turn_for_room_in_the_buffer_is_passed_on_by_who_cannot_use_it() -> No
             assert all(isinstance(outcome, UnknownTopicError) for outcome in told)
             world.fabric.heal()
             await delivery
+            with pytest.raises(UnknownTopicError, match="for topic 'gone' failed"):
+                await producer.flush()
 
     in_world(story)
 

@@ -1,0 +1,134 @@
+"""Programs that end without closing their producers, beside a real cluster."""
+
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from streamkeep.testing import Cluster
+
+pytestmark = pytest.mark.process
+
+HEAD = """
+import asyncio, sys, threading
+import streamkeep, streamkeep.blocking as blocking
+bootstrap, topic = sys.argv[1:]
+
+def pause():
+    print("connected", flush=True)
+    input()
+
+def send(client):
+    producer = blocking.Producer(client)
+    producer.start()
+    producer.send_and_wait(topic, b"first")
+    pause()
+    for number in range(100):
+        producer.send(topic, b"%d" % number)
+    print("sent", flush=True)
+    return producer
+
+async def main(then=None):
+    producer = streamkeep.Producer(bootstrap)
+    await producer.start()
+    await producer.send_and_wait(topic, b"first")
+    pause()
+    for number in range(100):
+        await producer.send(topic, b"%d" % number)
+    print("sent", flush=True)
+    if then is not None:
+        await then
+"""
+PROGRAMS = {
+    "blocking": "producer = send(bootstrap)",
+    "dropped with its client": "send(blocking.Client(bootstrap))",
+    "asyncio.run": "asyncio.run(main())",
+    "stopped loop": "asyncio.new_event_loop().run_until_complete(main())",
+    "loop in a daemon thread": """
+loop = asyncio.new_event_loop()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+asyncio.run_coroutine_threadsafe(main(), loop).result()
+""",
+}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(processes=True) as cluster:
+        yield cluster
+
+
+def start(cluster, program):
+    topic = cluster.topic()
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    process = subprocess.Popen(
+        [sys.executable, "-c", HEAD + program, cluster.bootstrap, topic], text=True, **pipes
+    )
+    return topic, process
+
+
+def send_during_an_outage(cluster, processes):
+    for process in processes:
+        assert process.stdout.readline() == "connected\n"
+    cluster.stop_broker(1)
+    for process in processes:
+        print(file=process.stdin, flush=True)
+        assert process.stdout.readline() == "sent\n"
+
+
+def wait_until_delayed(process):
+    assert any("are delayed" in line for line in process.stderr)
+
+
+def test_the_end_of_a_program_outlasts_an_outage(cluster):
+    started = {name: start(cluster, program) for name, program in PROGRAMS.items()}
+    send_during_an_outage(cluster, [process for _, process in started.values()])
+    for _, process in started.values():
+        wait_until_delayed(process)
+    cluster.start_broker(1)
+    for name, (topic, process) in started.items():
+        _, complaints = process.communicate(timeout=120)
+        assert process.returncode == 0 and "Traceback" not in complaints, name
+        assert "destroyed" not in complaints, name
+        assert [each.value for each in cluster.records(topic)][1:] == [b"%d" % n for n in range(100)], name
+
+
+def test_ctrl_c_ends_the_program_and_says_what_is_lost(cluster):
+    unfinished = [
+        "producer = send(bootstrap); threading.Event().wait()",
+        "asyncio.run(main(asyncio.sleep(999)))",
+    ]
+    processes = [start(cluster, program)[1] for program in (*PROGRAMS.values(), *unfinished)]
+    send_during_an_outage(cluster, processes)
+    try:
+        for process in processes:
+            wait_until_delayed(process)
+            process.send_signal(signal.SIGINT)
+        for process in processes:
+            assert "100 records" in process.communicate(timeout=60)[1], process.args[2][len(HEAD) :]
+    finally:
+        cluster.start_broker(1)
+
+
+def test_a_task_that_the_end_of_the_loop_cancels_delivers_in_its_cleanup(cluster):
+    program = """
+async def serve(ready):
+    async with streamkeep.Producer(bootstrap) as producer:
+        await producer.send_and_wait(topic, b"first")
+        try:
+            ready.set()
+            await asyncio.sleep(999)
+        finally:
+            await producer.send(topic, b"last")
+
+async def leave():
+    ready = asyncio.Event()
+    task = asyncio.create_task(serve(ready))
+    await ready.wait()
+
+asyncio.run(leave())
+"""
+    topic, process = start(cluster, program)
+    assert process.communicate(timeout=60) == ("", "")
+    assert [each.value for each in cluster.records(topic)] == [b"first", b"last"]
