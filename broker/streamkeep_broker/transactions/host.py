@@ -104,7 +104,7 @@ class TransactionShard:
         self._unsaved: dict[str, None] = {}
         """The transactional ids whose COMPLETE state has not been written to the log yet.
 
-        That write can wait: if it is lost, the next coordinator only sends the markers again, which is
+        That write can wait: if it is lost, the next host only sends the markers again, which is
         harmless. If the producer begins another transaction first, the write is skipped.
         """
 
@@ -153,8 +153,8 @@ class TransactionShard:
             await asyncio.wait([completion.task], timeout=MARKER_WAIT_S)
             if completion.task.cancelled():
                 raise NotLeaderError(
-                    f"this broker no longer hosts the coordinator of transactional id '{transactional_id}'; "
-                    "retry at its new coordinator"
+                    f"this broker no longer hosts transactional id '{transactional_id}'; "
+                    "retry at its new host"
                 )
 
     def missing_markers(self, transactional_id: str) -> list[Participant]:

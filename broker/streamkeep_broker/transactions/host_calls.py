@@ -92,7 +92,7 @@ class HostCalls:
             # Replace errors such as NOT_LEADER, because the producer would assume that they refer to the
             # partition that it is writing to.
             raise TransactionHostUnavailableError(
-                f"the coordinator of transactional id '{transactional_id}' is not available: {error.message}"
+                f"the host of transactional id '{transactional_id}' is not available: {error.message}"
             ) from error
         return response.producer_epoch
 
@@ -115,7 +115,7 @@ class HostCalls:
         Such a transaction can no longer commit in full. `partition_name` is used only for logging.
         """
         # The partition knows only the producer id, not the transactional id, so try each transaction
-        # coordinator.
+        # host.
         request = AbortTransactionRequest(
             producer_id=producer_id, producer_epoch=producer_epoch, reason=ABORTED_BY_RETENTION
         )
