@@ -4,19 +4,39 @@ A wall clock that is briefly wrong must not cause deletions. A jump of the wall 
 it with the monotonic clock or, at startup, with the coordinator's clock. For an hour after a jump, either the
 old or the new time may be right. The age of data is then measured against the earlier time, and new state is
 stamped with the later one, so that nothing expires too soon.
+
+All clocks may also start out wrong together, as on a single machine. For an hour after a start, expiry
+therefore goes by the last time that the broker trusted, plus the time for which it has run since.
 """
 
 from __future__ import annotations
 
 import logging
+from typing import NamedTuple
 
 from streamkeep_common.seams import Clock
 
 STEP_S = 60.0
 """Two clocks that differ by more than this indicate a clock jump rather than normal drift."""
 TRUSTED_AFTER_S = 3_600.0
+FUTURE_MS = 3_600_000
+"""A time this far ahead of the clock counts as a future time. Smaller clock skew is common."""
 
 _logger = logging.getLogger(__name__)
+
+
+class ClockNote(NamedTuple):
+    """What a broker passes on to its next run, so that frequent restarts do not suspend expiry.
+
+    Both times advance only while the broker runs, so they are never ahead of the readings that they are from.
+    """
+
+    trusted_ms: int
+    """A time that has certainly been reached, or 0 if there is none."""
+    doubted_ms: int
+    """A later reading of the clock, which is trusted once nobody has corrected it in an hour of running."""
+    stood_ms: int
+    """For how long the broker has run since that reading."""
 
 
 class RetentionClock:
@@ -31,9 +51,14 @@ class RetentionClock:
         self._wall_s = self._earliest_s = self._settled_s = self._offset_s(clock.now_ms())
         self._coordinator_s: float | None = None
         self._stepped_at_s = float("-inf")
+        self._earlier: ClockNote | None = None
+
+    def continue_from(self, note: ClockNote) -> None:
+        """Take over what an earlier run of this broker knew of the time."""
+        self._earlier = note
 
     def now_ms(self) -> int:
-        """Return the current time for deciding whether data has expired.
+        """Return the current time. Whatever deletes by age must use `expiry_time_ms` instead.
 
         A backward jump of the wall clock takes effect immediately, but a forward jump only after an hour.
         """
@@ -41,13 +66,28 @@ class RetentionClock:
         return round((now_s + self._earliest_s) * 1000)
 
     def expiry_time_ms(self, retention_ms: int) -> int:
-        """Return the time by which to decide whether producer ids or committed offsets have expired.
+        """Return the time by which to decide whether data with this retention has expired.
 
         This is normally the same as `now_ms`. For an hour after startup, or for `retention_ms` if that is
-        shorter, it is 0 so that nothing expires, in case every clock in the cluster started out wrong.
+        shorter, it is only a time that has certainly been reached, and may be 0.
         """
         uptime_s = self._clock.monotonic() - self._started_at_s
-        return self.now_ms() if uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000) else 0
+        is_trusted = uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000)
+        return self.now_ms() if is_trusted else self.note().trusted_ms
+
+    def note(self) -> ClockNote:
+        """Return what the broker knows of the time, for `continue_from` after a restart."""
+        now_ms, earlier = self.now_ms(), self._earlier
+        uptime_ms = int((self._clock.monotonic() - self._started_at_s) * 1000)
+        if uptime_ms >= TRUSTED_AFTER_S * 1000:
+            return ClockNote(now_ms, now_ms, 0)
+        if earlier is None:
+            return ClockNote(0, now_ms, uptime_ms)
+        doubted_ms, stood_ms = min(now_ms, earlier.doubted_ms + uptime_ms), earlier.stood_ms + uptime_ms
+        if stood_ms >= TRUSTED_AFTER_S * 1000:
+            return ClockNote(doubted_ms, now_ms, 0)
+        trusted_ms = min(now_ms, earlier.trusted_ms + uptime_ms) if earlier.trusted_ms else 0
+        return ClockNote(trusted_ms, doubted_ms, stood_ms)
 
     def stamp_ms(self) -> int:
         """Return the timestamp to store with state that expires, such as a tombstone or a producer's last

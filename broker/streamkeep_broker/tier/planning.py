@@ -6,9 +6,10 @@ This module performs no I/O, and changes nothing.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import NamedTuple
 
+from streamkeep_broker.log.ages import aging_since_ms
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
 from streamkeep_broker.log.segment.segment import Segment
@@ -134,9 +135,12 @@ def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> in
     ]
 
     def since_ms(number: int) -> int:
-        if number < len(objects):
-            return _retained_since_ms(objects[number], log.skipped_offsets)
-        return log.retained_since_ms(first + number - len(objects))
+        if number >= len(objects):
+            return log.retained_since_ms(first + number - len(objects), now_ms)
+        uploaded_ms = (_arrival_ms(objects[each]) for each in range(number, len(objects)))
+        dated_ms = _dated_ms(objects[number], log.skipped_offsets)
+        arrivals_ms = chain(uploaded_ms, log.arrivals_ms(first))
+        return aging_since_ms(log.settings, dated_ms, arrivals_ms, now_ms=now_ms)
 
     count = count_unneeded(
         extents,
@@ -151,8 +155,13 @@ def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> in
     return extents[count - 1].next_offset if count else 0
 
 
-def _retained_since_ms(entry: TierEntry, skipped: range) -> int:
-    """Like `PartitionLog.retained_since_ms`, with the upload in place of the file's modification."""
+def _arrival_ms(entry: TierEntry) -> int:
+    """An earlier release has stored only the time of the upload, which came after the arrival."""
+    return entry.arrival_ms or entry.upload_time_ms
+
+
+def _dated_ms(entry: TierEntry, skipped: range) -> int:
+    """Like `PartitionLog.dated_ms`, with the upload in place of the file's modification."""
     has_skipped = max(entry.base_offset, skipped.start) < min(entry.end_offset, skipped.stop)
     if has_skipped or entry.largest_timestamp_ms == NO_TIMESTAMP:
         return max(entry.largest_timestamp_ms, entry.upload_time_ms)
@@ -164,7 +173,7 @@ def released_offset(log: PartitionLog, manifest: TierManifest, now_ms: int) -> i
 
     def since_ms(number: int) -> int:  # a timestamp in the future must not keep a segment on the disks
         uploaded = manifest.objects[entry_number(manifest, log.segments[number].next_offset - 1)]
-        return min(log.retained_since_ms(number), uploaded.upload_time_ms)
+        return min(log.dated_ms(number), uploaded.upload_time_ms)
 
     count = count_unneeded(
         log.segments,

@@ -86,7 +86,8 @@ class Pointers:
             return
         is_limited = (settings.retention_ms, settings.retention_bytes) != (FOR_EVER, FOR_EVER)
         expires = settings.deletes and is_limited and not log.defects
-        job.want_start(retained_start(log, manifest, self.retention_clock.now_ms()) if expires else 0)
+        now_ms = self.retention_clock.expiry_time_ms(settings.retention_ms)
+        job.want_start(retained_start(log, manifest, now_ms) if expires else 0)
 
 
 def _wanted_start(tier: PartitionTier, leading: Leading) -> int:

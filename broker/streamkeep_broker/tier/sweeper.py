@@ -110,7 +110,7 @@ class Sweeper:
                 f"{folder}/{foreign}; give each cluster a bucket of its own"
             )
         usable = [each for each in history if each.name.generation <= tier.next_parent.generation]
-        base = oldest_needed(usable, self.retention_clock.now_ms() - delay_ms)
+        base = oldest_needed(usable, self.retention_clock.expiry_time_ms(delay_ms) - delay_ms)
         if base is None or str(base) not in names:
             return ""
         try:
@@ -145,7 +145,8 @@ class Sweeper:
         if image.tier_store is None or self.store.problem or not is_responsible:
             self.failure = ""
             return
-        cutoff_ms = self.retention_clock.now_ms() - image.tier_store.delete_delay_ms
+        delay_ms = image.tier_store.delete_delay_ms
+        cutoff_ms = self.retention_clock.expiry_time_ms(delay_ms) - delay_ms
         for folder, deleted_at_ms in image.deleted_folders.items():
             if deleted_at_ms > cutoff_ms or self.clock.monotonic() < self.shared_folders.get(folder, 0.0):
                 continue

@@ -198,6 +198,7 @@ class Upload:
             size_bytes=last.position + last.size_bytes + len(trailer),
             largest_timestamp_ms=max(each.largest_timestamp_ms for each in index.blocks),
             upload_time_ms=self._clock.now_ms(),
+            arrival_ms=result["arrival_ms"],
         )
         data = await self._read(self._segments[result["segment"]], result["position"], entry, trailer)
         await self._retries.of(self._put)(entry.name, data)

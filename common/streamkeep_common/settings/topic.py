@@ -18,6 +18,7 @@ from streamkeep_common.settings.types import (
     duration,
     size,
 )
+from streamkeep_common.waiting import is_unset
 
 COMPACT, DELETE, NO_CLEANUP = "compact", "delete", "none"
 
@@ -294,6 +295,10 @@ class TopicSettings:
     tier_upload_ms: int
     share_dead_letters: Literal["off", "on"]
     retain_for: tuple[str, ...]
+    records_wait: bool
+    """Whether nobody has set `retention_ms`, so that records age from their arrival and wait for readers."""
+    tombstones_wait: bool
+    """Whether nobody has set `delete_retention_ms`, so that tombstones wait for readers."""
 
     @property
     def compacts(self) -> bool:
@@ -308,4 +313,9 @@ class TopicSettings:
     @classmethod
     def of(cls, overrides: Mapping[str, str] | None = None) -> TopicSettings:
         """Return the defaults with `overrides` applied. Raises UnknownSettingError or InvalidSettingError."""
-        return cls(**TOPIC_SETTINGS.values(overrides or {}))
+        given = overrides or {}
+        return cls(
+            **TOPIC_SETTINGS.values(given),
+            records_wait=is_unset("retention_ms", given),
+            tombstones_wait=is_unset("delete_retention_ms", given),
+        )

@@ -46,6 +46,7 @@ def examine(data: bytes, key: str, upload_time_ms: int) -> Examined:
     starts: dict[int, int] = {}
     for _, header in frames_of(memoryview(data)[: entry.frames_bytes], key):
         starts.setdefault(header.leader_epoch, header.base_offset)
+        entry.arrival_ms = max(entry.arrival_ms, header.append_time_ms)
     return Examined(entry, [TierEpoch(leader_epoch=epoch, start_offset=at) for epoch, at in starts.items()])
 
 

@@ -254,6 +254,7 @@ class TierEntry(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     LARGEST_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     UPLOAD_TIME_MS_FIELD_NUMBER: _builtins.int
+    ARRIVAL_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Its name in the partition's folder."""
     base_offset: _builtins.int
@@ -268,6 +269,10 @@ class TierEntry(_message.Message):
     """Its greatest timestamp, in ms since 1970-01-01 UTC; -1 = none."""
     upload_time_ms: _builtins.int
     """When it was uploaded, in ms since 1970-01-01 UTC."""
+    arrival_ms: _builtins.int
+    """The greatest append time of its frames, in ms since 1970-01-01 UTC. 0 = unknown, as in an upload by an earlier
+    release: `upload_time_ms` then stands for it.
+    """
     def __init__(
         self,
         *,
@@ -278,10 +283,11 @@ class TierEntry(_message.Message):
         size_bytes: _builtins.int = ...,
         largest_timestamp_ms: _builtins.int = ...,
         upload_time_ms: _builtins.int = ...,
+        arrival_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "end_offset", b"end_offset", "frames_bytes", b"frames_bytes", "largest_timestamp_ms", b"largest_timestamp_ms", "name", b"name", "size_bytes", b"size_bytes", "upload_time_ms", b"upload_time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arrival_ms", b"arrival_ms", "base_offset", b"base_offset", "end_offset", b"end_offset", "frames_bytes", b"frames_bytes", "largest_timestamp_ms", b"largest_timestamp_ms", "name", b"name", "size_bytes", b"size_bytes", "upload_time_ms", b"upload_time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -178,12 +179,12 @@ class Cleaner:
         now_ms = self._time.now_ms()
         try:
             waits = log.settings.max_compaction_lag_ms != NO_BOUND and await self._has_waited(log, now_ms)
-            return self._due(log, now_ms, waits=waits)
+            return self._due(log, waits=waits)
         except (StreamkeepError, OSError) as error:  # keep checking the other logs
             _logger.warning("could not check whether %s needs compaction, will retry: %s", log.name, error)
             return None
 
-    def _due(self, log: PartitionLog, now_ms: int, *, waits: bool) -> Due | None:
+    def _due(self, log: PartitionLog, *, waits: bool) -> Due | None:
         settings = log.settings
         sealed = log.sealed_segments()
         stable_offset = min(log.transactions.stable_end(log.high_watermark), log.flushed_end_offset)
@@ -193,12 +194,12 @@ class Cleaner:
             sealed,
             log.largest_timestamp_ms,
             stable_offset=min(stable_offset, log.compaction_limit) if log.is_mirror else stable_offset,
-            now_ms=now_ms,
+            now_ms=self._time.expiry_time_ms(settings.min_compaction_lag_ms),
             min_compaction_lag_ms=settings.min_compaction_lag_ms,
         )
         share = share_of(sealed[:count], log.compacted.cleaned_end)
         is_dirty = share.dirty_bytes and (waits or share.ratio >= settings.min_cleanable_ratio)
-        if is_dirty or (count and _has_expired_tombstones(log, now_ms)):
+        if is_dirty or (count and _has_expired_tombstones(log, self._time)):
             return Due(log, sealed[:count], share)
         whole = share_of(log.segments, log.compacted.cleaned_end)
         is_worthwhile = (
@@ -247,7 +248,7 @@ class Cleaner:
 
     async def _rewrite(self, due: Due) -> Passed:
         """Compact the log, replacing old segments with each compacted segment as soon as it is written."""
-        log, remaining = due.log, due.segments
+        log, remaining, began_ms = due.log, due.segments, self._time.now_ms()
         lock, lock_id = self._logs.lock_of(log)
         last_visible = await _last_visible_batch(log)
         task = replace(self._task_of(due), last_visible_offset=last_visible)
@@ -272,7 +273,7 @@ class Cleaner:
                 done.append(cleaned)
         if task.now_ms - (log.cleaning.cleaned_at_ms or task.now_ms) >= task.delete_retention_ms:
             log.cleaning.swept_end = min(task.cleaned_end, task.drop_below, task.needed_from)
-        log.cleaning.cleaned_at_ms = task.now_ms
+        log.cleaning.cleaned_at_ms = began_ms
         log.cleaning.may_have_tombstones = any(each.has_tombstones for each in done)
         return Passed(
             removed_records=sum(each.removed_records for each in done),
@@ -283,14 +284,15 @@ class Cleaner:
     def _task_of(self, due: Due) -> CleaningTask:
         log, segments = due.log, due.segments
         end_offset, copied_up_to = segments[-1].next_offset, log.owner.copied_up_to()
-        groups = group_segments(segments, log.largest_timestamp_ms, log.settings)
+        since_ms = partial(log.retained_since_ms, now_ms=self._time.expiry_time_ms(log.settings.retention_ms))
+        groups = group_segments(segments, since_ms, log.settings)
         return CleaningTask(
             directory=str(log.path),
             groups=[[file_of(segment) for segment in segments[group]] for group in groups],
             cleaned_end=max(log.compacted.cleaned_end, segments[0].base_offset),
             map_bytes=self._settings.compaction_map_bytes,
             interval_bytes=log.settings.index_interval_bytes,
-            now_ms=self._time.now_ms(),
+            now_ms=self._time.expiry_time_ms(log.settings.delete_retention_ms),
             stamp_ms=self._time.stamp_ms(),
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
@@ -321,18 +323,19 @@ async def _last_visible_batch(log: PartitionLog) -> int:
     return -1
 
 
-def _has_expired_tombstones(log: PartitionLog, now_ms: int) -> bool:
+def _has_expired_tombstones(log: PartitionLog, clock: RetentionClock) -> bool:
     """Return whether the log may have tombstones that are now old enough to be dropped.
 
     Such a log needs another compaction even if it has received no new records.
     """
     state, cleaned_end, copied_up_to = log.cleaning, log.compacted.cleaned_end, log.owner.copied_up_to()
-    if state.cleaned_at_ms is None:
+    now_ms, retention_ms = clock.now_ms(), log.settings.delete_retention_ms
+    if state.cleaned_at_ms is None or state.cleaned_at_ms > now_ms:  # or the clock has been corrected
         state.cleaned_at_ms = now_ms
     return (
         state.may_have_tombstones
         and cleaned_end > log.log_start_offset
-        and now_ms - state.cleaned_at_ms >= log.settings.delete_retention_ms
+        and clock.expiry_time_ms(retention_ms) - state.cleaned_at_ms >= retention_ms
         and (copied_up_to is None or copied_up_to >= cleaned_end)
         and (log.needed_from >= cleaned_end or log.needed_from > state.swept_end)
     )

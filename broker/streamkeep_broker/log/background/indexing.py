@@ -35,24 +35,20 @@ def index_objects(disk: Disk, task: IndexTask, pace: Pace) -> Iterator[dict[str,
     """Yield one result for each object. Raises OSError, or BadFrameError for corrupt data.
 
     A result has the object's `segment` by base offset, its `position` there, its `blocks` with the fields of
-    TierBlock, and the transactions that are `open` at its end.
+    TierBlock, its batches' latest `arrival_ms`, and the transactions that are `open` at its end.
     """
     still_open = {each[0]: list(each) for each in task.open_transactions}
     for segment in task.segments:
         blocks: list[dict[str, Any]] = []
-        start = 0
+        start = arrival_ms = 0
         for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             header = frame.header
             if header.next_offset <= task.from_offset:
                 continue
             if blocks and frame.position - start + header.frame_bytes > task.object_bytes:
-                yield {
-                    "segment": segment[0],
-                    "position": start,
-                    "blocks": blocks,
-                    "open": [*still_open.values()],
-                }
-                blocks = []
+                yield _result(segment, start, blocks, arrival_ms, still_open)
+                blocks, arrival_ms = [], 0
+            arrival_ms = max(arrival_ms, header.append_time_ms)
             start = start if blocks else frame.position
             if not blocks or blocks[-1]["size_bytes"] + header.frame_bytes > task.block_bytes:
                 blocks.append(_new_block(header.base_offset, frame.position - start))
@@ -64,7 +60,23 @@ def index_objects(disk: Disk, task: IndexTask, pace: Pace) -> Iterator[dict[str,
                 begun = [header.producer_id, header.producer_epoch, header.base_offset]
                 still_open.setdefault(header.producer_id, begun)
         if blocks:
-            yield {"segment": segment[0], "position": start, "blocks": blocks, "open": [*still_open.values()]}
+            yield _result(segment, start, blocks, arrival_ms, still_open)
+
+
+def _result(
+    segment: SegmentFile,
+    position: int,
+    blocks: list[dict[str, Any]],
+    arrival_ms: int,
+    still_open: dict[int, list[int]],
+) -> dict[str, Any]:
+    return {
+        "segment": segment[0],
+        "position": position,
+        "blocks": blocks,
+        "arrival_ms": arrival_ms,
+        "open": [*still_open.values()],
+    }
 
 
 def _new_block(base_offset: int, position: int) -> dict[str, Any]:

@@ -112,6 +112,7 @@ class LogOpener:
         log_dir.checkpointed = found.checkpoints
         log_dir.position = found.position
         log_dir.quorum_note = found.quorum_note
+        log_dir.clock_note = found.clock_note
         log_dir.orphaned = found.orphaned
         log_dir.unopened = found.logs
         log_dir.note_gone(found.checkpoints.keys() - found.logs.keys())

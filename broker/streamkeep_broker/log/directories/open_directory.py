@@ -9,10 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 
+from streamkeep_broker.log.ages import depends_on_arrival
+from streamkeep_broker.log.directories.clock_note import write_clock_note
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.flusher import wake
 from streamkeep_broker.log.directories.identity import (
@@ -33,8 +36,11 @@ from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER
-from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
+from streamkeep_broker.log.retention_clock import ClockNote
+from streamkeep_broker.log.segment.arrivals import arrivals_reader
+from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS, FileClosedError
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE, START_SUFFIX, offset_path
+from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.log.segment.segment_files import read_largest
 from streamkeep_broker.log.segment.segments import RemovedSegment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
@@ -82,6 +88,8 @@ class OpenDirectory:
         self.journal: Journal | None = None
         self.position = MetadataPosition()
         self.quorum_note: QuorumNote | None = None
+        self.clock_note: ClockNote | None = None
+        """What the broker's last run has left here."""
         self.orphaned: list[str] = []
         self.checkpoint_due = AutoResetEvent()
         self.has_failed_checkpoint = False
@@ -316,7 +324,7 @@ class OpenDirectory:
     # --- removing ---
 
     async def read_times(self, log: PartitionLog, now_ms: int) -> None:
-        """Load the greatest timestamp of each old segment that time-based retention is about to check.
+        """Load the times of each old segment that time-based retention is about to check.
 
         Retention runs on the event loop, and would otherwise have to read them from disk. Raises OSError.
         """
@@ -325,8 +333,22 @@ class OpenDirectory:
         for segment in list(log.segments) if retains else ():
             if segment.index is None and segment.largest is None:
                 segment.largest = await self.volume.run_blocking(partial(read_largest, self._disk, segment))
-            if segment.largest is None or segment.largest.timestamp_ms >= oldest_ms:
+            if (largest := segment.known_largest) is None or largest.timestamp_ms >= oldest_ms:
                 return
+            if depends_on_arrival(log.settings, largest.timestamp_ms, now_ms=now_ms):
+                await self.read_arrivals(segment)
+                if segment.arrivals is None or segment.arrivals.latest_ms >= oldest_ms:
+                    return
+
+    async def read_arrivals(self, segment: Segment) -> None:
+        """Load `segment.arrivals`, unless they are known or the segment is empty. Raises OSError."""
+        if segment.size and segment.known_arrivals is None:
+            with suppress(FileClosedError, FileNotFoundError):  # the segment has left its log meanwhile
+                segment.arrivals = await self.volume.run_blocking(arrivals_reader(self._disk, segment))
+
+    async def note_time(self, note: ClockNote) -> None:
+        """Store what the broker knows of the time, for its next start. Raises OSError."""
+        await self.volume.run_blocking(partial(write_clock_note, self._disk, self.path, note))
 
     async def release(self, unneeded: list[RemovedSegment]) -> None:
         """Schedule the deletion of segments that retention has removed from their logs.

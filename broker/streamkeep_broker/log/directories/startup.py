@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from streamkeep_broker.log.directories.clock_note import CLOCK_NOTE_NAME, read_clock_note
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.flush_note import FLUSH_NOTE_NAME
 from streamkeep_broker.log.directories.identity import (
@@ -33,6 +34,7 @@ from streamkeep_broker.log.directories.quorum_note import QUORUM_NOTE_NAME, Quor
 from streamkeep_broker.log.journal.format import BROKEN_SUFFIX, JOURNAL_NAME, RETIRED_JOURNAL_NAME
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
+from streamkeep_broker.log.retention_clock import ClockNote
 from streamkeep_broker.log.sealed_text import BrokenSealError
 from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
@@ -54,6 +56,7 @@ _OTHER_NAMES = frozenset(
         CLEAN_NAME,
         FILE_NAME,
         POSITION_NAME,
+        CLOCK_NOTE_NAME,
         FLUSH_NOTE_NAME,
         QUORUM_NOTE_NAME,
         JOURNAL_NAME,
@@ -149,6 +152,7 @@ class Found(NamedTuple):
     position: MetadataPosition
     orphaned: list[str]
     quorum_note: QuorumNote | None
+    clock_note: ClockNote | None
 
 
 class Recovered(NamedTuple):
@@ -164,9 +168,8 @@ class Recovered(NamedTuple):
 
 def list_logs(disk: Disk, path: Path) -> Found:
     """List a log directory and read its checkpoints. Blocking. Raises OSError."""
-    found = Found(
-        {}, [], _checkpoints(disk, path), read_position(disk, path), [], read_quorum_note(disk, path)
-    )
+    notes = read_quorum_note(disk, path), read_clock_note(disk, path)
+    found = Found({}, [], _checkpoints(disk, path), read_position(disk, path), [], *notes)
     for name in disk.list_directory(path):
         if name.endswith(DELETED_SUFFIX):
             found.deleted.append(name)

@@ -120,3 +120,47 @@ def test_state_does_not_expire_in_the_first_hour_unless_its_retention_is_shorter
     assert (time.expiry_time_ms(60_000), time.expiry_time_ms(86_400_000)) == (clock.now_ms(), 0)
     clock.now_s += HOUR_S
     assert time.expiry_time_ms(86_400_000) == clock.now_ms()
+
+
+def restarted(clock: ManualClock, time: RetentionClock, *, down_s: float) -> RetentionClock:
+    note = time.note()
+    clock.now_s += down_s
+    time = RetentionClock(clock)
+    time.continue_from(note)
+    return time
+
+
+@pytest.mark.parametrize("starts", [1, 5])
+def test_a_clock_that_is_wrong_from_the_start_gets_an_hour_however_often_the_broker_starts(
+    clock: ManualClock, time: RetentionClock, starts: int
+) -> None:
+    clock.now_s += 2 * HOUR_S
+    right_ms, note = clock.now_ms(), time.note()
+    clock.wall_ahead_s += 365 * DAY_S
+    for number in range(1, starts + 1):
+        time = RetentionClock(clock)
+        time.continue_from(note)
+        clock.now_s += 3_500 / starts
+        assert time.expiry_time_ms(86_400_000) == right_ms + number * 3_500_000 // starts
+        note = time.note()
+
+
+def test_a_broker_that_never_runs_for_an_hour_still_expires_data(
+    clock: ManualClock, time: RetentionClock
+) -> None:
+    for start in range(200):
+        time = restarted(clock, time, down_s=300)
+        clock.now_s += 300
+        behind_s = (clock.now_ms() - time.expiry_time_ms(86_400_000)) / 1000
+        assert behind_s >= 0
+        assert behind_s <= 2 * HOUR_S or start < 12
+
+
+def test_a_wrong_time_that_was_trusted_is_dropped_when_the_clock_is_corrected(clock: ManualClock) -> None:
+    clock.wall_ahead_s = 365 * DAY_S
+    time = RetentionClock(clock)
+    clock.now_s += 2 * HOUR_S
+    note, clock.wall_ahead_s = time.note(), 0
+    time = RetentionClock(clock)
+    time.continue_from(note)
+    assert time.expiry_time_ms(86_400_000) == clock.now_ms()
