@@ -12,14 +12,17 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from streamkeep_common.errors import ShuttingDownError, StreamkeepError
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_common.seams import Clock
 from streamkeep_common.server.echoes import Echoes
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
+from streamkeep_coordinator.automatic_upgrade import AutomaticUpgrade
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.lost_brokers import LostBrokers, Replacing
 from streamkeep_coordinator.metadata import Decision
+from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.internal_topics import add_replicas, crowding_a_rack, lacking_replicas
 from streamkeep_coordinator.metadata.placement.plans import repair_racks
 from streamkeep_coordinator.session_manager import SessionManager
@@ -101,9 +104,13 @@ class ActiveTasks:
         *,
         balance_s: float,
         replacing: Replacing | None = None,
+        defaults: TopicDefaults = NO_DEFAULTS,
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.echoes = Echoes()
+        self.upgrade = AutomaticUpgrade(
+            controller, clock, defaults, quiet_s=times.timeout_s, on_failure=on_failure
+        )
         self._rounds: Rounds | None = None
         self._resigned_at = -math.inf
         self._controller = controller
@@ -172,8 +179,14 @@ class ActiveTasks:
         return self._elections
 
     def begin(self) -> None:
-        """Start the tasks. Called when this coordinator becomes active."""
+        """Start the tasks. Called when this coordinator becomes active.
+
+        On outdated metadata this starts only its upgrade, and must be called again when that is committed.
+        """
         assert self._session_manager is None, "the active tasks are already running"
+        if is_outdated(self._controller.image.feature_level):
+            self.upgrade.start()
+            return
         self._session_manager = SessionManager(
             self._controller,
             self._clock,
@@ -211,6 +224,7 @@ class ActiveTasks:
 
     def end(self, error: StreamkeepError) -> None:
         """Stop the tasks, if they are running, and end all broker sessions with `error`."""
+        self.upgrade.end()
         if (
             self._session_manager is not None
             and self._elections is not None
@@ -237,6 +251,7 @@ class ActiveTasks:
         """Stop the tasks and wait for them to finish. Called at shutdown."""
         self.end(ShuttingDownError())
         self.echoes.close()
+        await self.upgrade.wait_ended()
         for ended in self._ended:
             await ended.wait_ended()
 

@@ -14,8 +14,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, TypeVar
 
-from streamkeep_common.errors import NotActiveError, NotInitializedError, RemovedError, StreamkeepError
-from streamkeep_common.image import ClusterImage, apply
+from streamkeep_common.errors import (
+    NotActiveError,
+    NotInitializedError,
+    RemovedError,
+    StreamkeepError,
+    UnavailableError,
+)
+from streamkeep_common.image import MIN_FEATURE_LEVEL, ClusterImage, apply
+from streamkeep_common.minimum_level import UPGRADE_STEP, is_outdated
 from streamkeep_common.seams import Clock, Worker
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.images import Images
@@ -83,6 +90,8 @@ class Controller:
         """
         if (error := self.exclusion()) is not None:
             return error
+        if self._consensus.is_active and is_outdated(self.image.feature_level):
+            return awaiting_upgrade(self.image)
         address = self._consensus.active_address
         if not address:
             return NotActiveError("no coordinator is known to be active at the moment")
@@ -98,6 +107,15 @@ class Controller:
         UnavailableError if the outcome is unknown. NotActiveError, NotInitializedError and NoQuorumError mean
         that nothing was changed.
         """
+        if is_outdated(self.image.feature_level):
+            raise self.refusal()
+        return await self._execute(command, is_long=is_long)
+
+    async def execute_upgrade(self, command: Command[None]) -> None:
+        """Run the one command that may change outdated metadata, which raises it to the minimum level."""
+        await self._execute(command, is_long=False)
+
+    async def _execute(self, command: Command[R], *, is_long: bool) -> Committed[R]:
         self._check_active(self._consensus.term)  # redirect without waiting for the lock
         async with self._deciding:
             term = self._check_active(self._consensus.term)
@@ -150,6 +168,19 @@ class Controller:
     async def _confirm_term(self, term: int) -> None:
         await self._consensus.read_barrier(CONFIRM_S)
         self._check_active(term)
+
+
+def awaiting_upgrade(image: ClusterImage) -> UnavailableError:
+    """Return the answer to a request that arrives while the metadata is still that of an older release.
+
+    It is retriable. An older broker would exit on a final error, and its silence would then let the upgrade
+    go ahead in a cluster whose operator has not stopped it.
+    """
+    return UnavailableError(
+        f"the cluster is at feature level {image.feature_level}, and raises it to {MIN_FEATURE_LEVEL} once "
+        "no server of an older release is running",
+        advice=UPGRADE_STEP,
+    )
 
 
 def _decide(command: Command[R], image: ClusterImage) -> tuple[Decision[R], ClusterImage]:

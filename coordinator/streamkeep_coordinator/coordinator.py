@@ -243,9 +243,14 @@ class Coordinator:
                 log_worker=self._log_worker,
                 snapshot_worker=self._snapshot_worker,
                 image=lambda: (images.committed, images.committed_term),
+                on_older_server=self._older_server_called,
                 on_failure=self._on_failure,
             ),
         )
+
+    def _older_server_called(self, server: str) -> None:
+        assert self._active_tasks is not None, "the coordinator listens only once it has been assembled"
+        self._active_tasks.upgrade.older_server_called(server)
 
     def _make_active_tasks(self, controller: Controller, quorum: QuorumShell) -> ActiveTasks:
         times = SessionTimes(
@@ -264,6 +269,7 @@ class Coordinator:
             times,
             balance_s=self._settings.leader_balance_ms / 1000,
             replacing=Replacing(after_s, rate_bytes, self._network) if after_s else None,
+            defaults=_topic_defaults(self._settings),
             on_failure=self._on_failure,
         )
 
@@ -293,12 +299,7 @@ class Coordinator:
             session_timeout_ms=settings.session_timeout_ms,
             heartbeat_interval_ms=settings.heartbeat_interval_ms,
         )
-        defaults = TopicDefaults(
-            partitions=settings.default_partitions,
-            replication_factor=settings.default_replication_factor,
-            min_insync_replicas=settings.default_min_insync_replicas,
-            is_tiered=settings.default_tier == "on",
-        )
+        defaults = _topic_defaults(settings)
         return [
             MetadataService(images, controller, quorum.driver, describer).service(),
             AdminService(
@@ -365,6 +366,15 @@ class Coordinator:
         worker = self._workers.start(name)
         self._started.append(worker)
         return worker
+
+
+def _topic_defaults(settings: CoordinatorSettings) -> TopicDefaults:
+    return TopicDefaults(
+        partitions=settings.default_partitions,
+        replication_factor=settings.default_replication_factor,
+        min_insync_replicas=settings.default_min_insync_replicas,
+        is_tiered=settings.default_tier == "on",
+    )
 
 
 def _quorum_times(settings: CoordinatorSettings) -> QuorumTimes:

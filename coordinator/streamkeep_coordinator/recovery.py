@@ -11,7 +11,8 @@ import logging
 from dataclasses import dataclass
 from pathlib import Path
 
-from streamkeep_common.image import ClusterImage, SnapshotBuilder, check_feature_level
+from streamkeep_common.errors import UnsupportedFeatureError
+from streamkeep_common.image import ClusterImage, SnapshotBuilder
 from streamkeep_common.seams import Disk
 from streamkeep_coordinator.raft import HardState, RaftLog
 from streamkeep_coordinator.storage.directory import IDENTITY, DataDirectory
@@ -87,7 +88,10 @@ def _read(disk: Disk, path: Path, identity: Identity, trouble: str = "") -> Foun
     _check_cluster(identity, image, found, path)
     log = RaftLog(image.index, term, image.quorum, found.entries)
     if log.quorum is None and hard_state.vote == identity.coordinator_id:
-        check_feature_level(1)  # a voter whose log has no quorum record is at feature level 1
+        raise UnsupportedFeatureError(
+            f"the log in {path} has no quorum record, so it is at feature level 1, which no release has used",
+            advice="First run `streamctl cluster upgrade` with release 0.1.0.",
+        )
     return Found(
         identity=identity,
         storage=storage,

@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 
-from streamkeep_common.image import ClusterImage, check_feature_level
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.images import Images
@@ -50,13 +51,14 @@ class MetadataMachine:
         self._on_commit(entry, size)
         if self._is_active:
             self._report_elections(before, entry)
+            if is_outdated(before.feature_level) and not is_outdated(self._images.committed.feature_level):
+                self._active_tasks.begin()
 
     def install(self, image: ClusterImage, term: int) -> None:
         self._images.install(image, term)
 
     def activate(self, term: int) -> None:
         assert self._images.committed_term == term, f"active in {term}, applied {self._images.committed_term}"
-        check_feature_level(self._images.committed.feature_level)
         self._is_active = True
         self._images.begin()
         self._active_tasks.begin()

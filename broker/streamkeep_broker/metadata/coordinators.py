@@ -23,13 +23,15 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
     from_proto,
 )
-from streamkeep_common.methods import SESSION
+from streamkeep_common.methods import DESCRIBE_CLUSTER, SESSION
+from streamkeep_common.minimum_level import check_not_outdated
 from streamkeep_common.reconnecting import reason_of
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams import Channel, ClientStream, Clock, Network, RpcError, Status
 from streamkeep_common.seams.running_time import RunningTimeout
 from streamkeep_proto.v1.coordinator_pb2 import (
     BrokerRegistered,
+    DescribeClusterRequest,
     RegisterBroker,
     SessionRequest,
     SessionResponse,
@@ -151,7 +153,11 @@ class Registrar:
         channel = self._network.dial(address)
         try:
             stream = channel.open(SESSION)
-            registered = await self._send_registration(stream)
+            try:
+                registered = await self._send_registration(stream)
+            except UnsupportedFeatureError:
+                await _check_cluster_not_outdated(channel, address)
+                raise
             self._check_cluster(registered, address)
         except RpcError as error:
             await channel.close()
@@ -201,6 +207,15 @@ class Registrar:
             self._logged_reasons[address] = reason
             level = logging.WARNING if isinstance(error, OlderEpochError) else logging.INFO
             _logger.log(level, "could not register with the coordinator at %s: %s", address, error)
+
+
+async def _check_cluster_not_outdated(channel: Channel, address: str) -> None:
+    """Raise an error that names the step to take if the cluster is too old, as its own refusal does not."""
+    with suppress(RpcError):  # The refusal is then reported as it is.
+        described = await channel.call(
+            DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=REGISTER_TIMEOUT_S
+        )
+        check_not_outdated(described.feature_level, f"the cluster at {address}")
 
 
 def _judge(error: StreamkeepError) -> Verdict:

@@ -32,12 +32,17 @@ from streamkeep_common.errors import (
     UnavailableError,
     from_rpc,
 )
-from streamkeep_common.methods import GET_METADATA
+from streamkeep_common.methods import DESCRIBE_CLUSTER, DESCRIBE_FEATURES, GET_METADATA, UPGRADE_FEATURES
+from streamkeep_common.minimum_level import check_not_outdated, is_outdated
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.failures import NO_LOOKUP, NO_SUCH_NAME, SERVER_EXPIRED
 from streamkeep_common.seams.network import RpcError, Status, UnaryMethod
-from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, GetMetadataResponse
+from streamkeep_proto.v1.coordinator_pb2 import (
+    DescribeClusterRequest,
+    GetMetadataRequest,
+    GetMetadataResponse,
+)
 
 _logger = get_logger("streamkeep.coordinators")
 
@@ -76,6 +81,8 @@ _ELSEWHERE = (RemovedError, ClusterMismatchError, NotACoordinatorError)
 """Errors that concern only the process that was asked, so another coordinator may still succeed. An
 insufficient feature level is not among them, because it applies to the whole cluster.
 """
+_AT_ANY_LEVEL = (DESCRIBE_FEATURES.path, UPGRADE_FEATURES.path)
+"""The calls that an outdated cluster is allowed to serve, because they show and raise its level."""
 
 
 class Target(Enum):
@@ -129,6 +136,7 @@ class Coordinators:
         self._first_asked_s: float | None = None
         self._addresses = CoordinatorAddresses(bootstrap)
         self._newest = Version(0, 0)
+        self._feature_level = 0
         self._trusted: frozenset[str] = frozenset()
         self._connections = connections
         self._clock = clock
@@ -181,9 +189,15 @@ class Coordinators:
 
         async def ask(address: str) -> R:
             try:
-                if target is not Target.ANY_OR_UNJOINED:
-                    await self._introduce(address, method, timeout_s)
-                return await self.ask_one(address, method, request, timeout_s=timeout_s, check=check)
+                is_metadata = method.path == GET_METADATA.path
+                if target is not Target.ANY_OR_UNJOINED and not is_metadata:
+                    await self._introduce(address, timeout_s)
+                    if method.path not in _AT_ANY_LEVEL:
+                        await self._check_level(address, timeout_s)
+                response = await self.ask_one(address, method, request, timeout_s=timeout_s, check=check)
+                if is_metadata:  # The response has introduced the coordinator.
+                    await self._check_level(address, timeout_s)
+                return response
             except OtherClusterError:
                 self._failures_with_stranger = search.failures
                 raise
@@ -305,12 +319,30 @@ class Coordinators:
 
     # --- cluster identity ---
 
-    async def _introduce(self, address: str, method: UnaryMethod[Q, R], timeout_s: float) -> None:
-        """Verify that an unfamiliar address belongs to this cluster before calling `method` there, by
+    async def _introduce(self, address: str, timeout_s: float) -> None:
+        """Verify that an unfamiliar address belongs to this cluster before making another call there, by
         requesting its metadata. Addresses that the cluster has listed are not checked.
         """
-        if address not in self._trusted and method.path != GET_METADATA.path:
+        if address not in self._trusted:
             await self.ask_one(address, GET_METADATA, GetMetadataRequest(), timeout_s=timeout_s)
+
+    async def _check_level(self, address: str, timeout_s: float) -> None:
+        """Raise UnsupportedFeatureError if the cluster is too old for this client.
+
+        An older server would silently ignore the parts of a request that it does not know.
+        """
+        level = self._feature_level
+        if not level:  # Coordinators of 0.8.0 leave it out of their metadata responses.
+            cluster = await self.ask_one(
+                address, DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=timeout_s
+            )
+            level = cluster.feature_level
+            if cluster.stale and is_outdated(level):  # It may not have replayed its log yet.
+                raise NoQuorumError(
+                    f"the coordinator at {address} cannot confirm the cluster's feature level"
+                )
+        check_not_outdated(level, f"the cluster at {address}")
+        self._feature_level = level
 
     def _learn_members(self, address: str, response: GetMetadataResponse) -> None:
         """Learn the coordinators' addresses from a metadata response.
@@ -334,6 +366,7 @@ class Coordinators:
                 f"{self._newest.cluster_epoch}; stop using that coordinator"
             )
         self.cluster_id = response.cluster_id
+        self._feature_level = max(self._feature_level, response.feature_level)
         members = [coordinator.address for coordinator in response.coordinators]
         self._trusted |= {address, *members}
         if self._on_servers is not None:

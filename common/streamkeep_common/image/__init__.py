@@ -18,7 +18,6 @@ from streamkeep_common.image.features import (
     KAFKA_TRANSACTIONS_FEATURE_LEVEL,
     LISTENERS_FEATURE_LEVEL,
     MAX_FEATURE_LEVEL,
-    MIN_FEATURE_LEVEL,
     MIRROR_FEATURE_LEVEL,
     QUEUES_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
@@ -30,6 +29,7 @@ from streamkeep_common.image.features import (
 )
 from streamkeep_common.image.model import BrokerImage, ClusterImage, LeaderAndIsr, PartitionImage, TopicImage
 from streamkeep_common.image.records import SnapshotBuilder, to_records
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 
 __all__ = [
     "COMPACTION_FEATURE_LEVEL",

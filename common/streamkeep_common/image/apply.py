@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
-    MIN_FEATURE_LEVEL,
     check_feature_level,
     check_known,
 )
@@ -123,7 +122,7 @@ def _cluster(edit: ImageEdit, record: ClusterRecord) -> None:
 
 
 def _feature_level(edit: ImageEdit, record: FeatureLevelRecord) -> None:
-    check_feature_level(max(record.level, MIN_FEATURE_LEVEL))  # a log may start below the minimum
+    check_feature_level(record.level)
     if record.level < edit.feature_level:
         raise InvalidEditError(
             f"the feature level cannot decrease from {edit.feature_level} to {record.level}"

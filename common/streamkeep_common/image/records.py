@@ -62,7 +62,7 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(topic_default=each)
     yield from (MetadataRecord(cluster_kafka_config=each) for each in _setting_records(image.kafka_configs))
     for topic in image.topics.values():
-        yield from _topic_records(topic)
+        yield from topic_records(topic)
 
 
 def to_partition_record(partition: PartitionImage) -> PartitionRecord:
@@ -105,7 +105,8 @@ def _setting_records(values: Mapping[str, str], topic_id: bytes = b"") -> list[S
     return [SettingRecord(topic_id=topic_id, name=name, value=text) for name, text in sorted(values.items())]
 
 
-def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
+def topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
+    """Yield the records that add this topic, as it is, to an image."""
     yield MetadataRecord(topic=TopicRecord(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
     for each in _setting_records(topic.overrides, topic.topic_id):
         yield MetadataRecord(setting=each)

@@ -85,9 +85,7 @@ def check_leader(found: Found, broker_id: int, leader_epoch: int) -> None:
 def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int) -> TierRecord:
     known, folder = found.topic.tiers.get(change.partition), _check_may_change(image, found, change)
     before = known or TierRecord(is_backup_only=_compacts(found.topic))
-    # Such a change may forget objects for whose sake a replica has removed its segments.
-    may_forget = (change.adopts or change.forgets) and not before.is_backup_only
-    is_exact = before.has_exact_start or may_forget
+    is_exact = before.has_exact_start or _sets_exact_start(before, change)
     if change.forgets:
         pointer = _forgotten(found.name, before, change, folder)
         pointer.has_exact_start = is_exact
@@ -107,6 +105,11 @@ def _changed(image: ClusterImage, found: Found, change: TierChange, now_ms: int)
         if change.HasField("released_timestamp_ms"):
             pointer.released_timestamp_ms = change.released_timestamp_ms
     return pointer
+
+
+def _sets_exact_start(before: TierRecord, change: TierChange) -> bool:
+    """Return whether the change may forget objects for whose sake a replica has removed its segments."""
+    return (change.adopts or change.forgets) and not before.is_backup_only
 
 
 def _check_may_change(image: ClusterImage, found: Found, change: TierChange) -> str:

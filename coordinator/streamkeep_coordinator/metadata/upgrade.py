@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from streamkeep_common.errors import TopicExistsError, UnsupportedFeatureError
+from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_common.image import (
-    INTERNAL_TOPIC_LEVELS,
     MAX_FEATURE_LEVEL,
     ClusterImage,
 )
+from streamkeep_common.image.outdated import upgrade_records
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_proto.v1.coordinator_pb2 import UpgradeFeaturesRequest, UpgradeFeaturesResponse
@@ -46,8 +47,7 @@ def upgrade_features(
     """Raise the cluster's feature level to the requested one, or to the highest supported one if that is 0.
 
     Requesting the current level succeeds and changes nothing. Raises UnsupportedFeatureError for a lower
-    level, or for one that some process does not support. Raises TopicExistsError if a user's topic has a name
-    that the new level reserves for an internal topic.
+    level, or for one that some process does not support.
     """
     level = request.level or supported_feature_level(image)
     draft = Draft(image)
@@ -57,6 +57,18 @@ def upgrade_features(
         defaults.seed(draft)
     answer = UpgradeFeaturesResponse(previous_level=image.feature_level, level=level)
     return draft.decide(answer, validate_only=request.validate_only)
+
+
+def raise_to_minimum(image: ClusterImage, *, defaults: TopicDefaults) -> Decision[None]:
+    """Raise the metadata of an older release to the minimum feature level, unless that has been done.
+
+    The stored registrations still describe the older servers, so the caller must know that none is running.
+    """
+    draft = Draft(image)
+    if is_outdated(image.feature_level):
+        draft.write(*upgrade_records(image))
+        defaults.seed(draft)
+    return draft.decide(None)
 
 
 def check_level(image: ClusterImage, level: int, what: str = "this") -> None:
@@ -76,12 +88,6 @@ def _check(image: ClusterImage, level: int) -> None:
         raise UnsupportedFeatureError(
             f"the cluster is at feature level {image.feature_level} and cannot be downgraded to {level}"
         )
-    for name, since in INTERNAL_TOPIC_LEVELS.items():
-        if image.feature_level < since <= level and image.topic(name) is not None:
-            raise TopicExistsError(
-                f"feature level {since} reserves the name {name} for an internal topic, but a topic with "
-                "that name exists: copy any data that you need to another topic, then delete it"
-            )
     for process in processes(image):
         if not process.lowest <= level <= process.highest:
             raise UnsupportedFeatureError(

@@ -21,6 +21,7 @@ from streamkeep_common.errors import (
     raise_if_error,
 )
 from streamkeep_common.methods import INITIALIZE_CLUSTER, PROBE
+from streamkeep_common.minimum_level import check_not_outdated
 from streamkeep_common.seams import Clock, Network, RpcError, UnaryMethod
 from streamkeep_coordinator.quorum.formatter import Formatter
 from streamkeep_coordinator.quorum.local import LocalCoordinator
@@ -146,7 +147,6 @@ class Bootstrap:
         if member.coordinator_id == self._local.id:
             own = self._local.member(voter=True)
             own.address = own.address or member.address
-            own.ClearField("listeners")  # added later, once the feature level supports listeners
             return own
         answer = await probe_member(self._network, member)
         if answer.cluster_id:
@@ -169,6 +169,7 @@ async def probe_member(network: Network, member: CoordinatorAddress) -> ProbeRes
             f"the process at {member.address} is coordinator {answer.coordinator_id}, not "
             f"{member.coordinator_id}"
         )
+    check_not_outdated(answer.max_feature_level, f"coordinator {member.coordinator_id}")
     return answer
 
 

@@ -19,6 +19,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_common.seams import Clock, Network
 from streamkeep_common.tasks import cancel_and_wait
 from streamkeep_coordinator.metadata import Command, Decision
@@ -164,7 +165,7 @@ class MembershipManager:
         if log.quorum is None or log.quorum_index > self._driver.applied_index or self._changing.locked():
             return None
         status = self._driver.node.status()
-        if status.transfer_target:
+        if status.transfer_target or is_outdated(image.feature_level):
             return None
         return next_change(
             View(

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from streamkeep_common.errors import InvalidRequestError, RemovedError, StreamkeepError
 from streamkeep_common.methods import EXCHANGE, INSTALL_SNAPSHOT, PROBE, RAFT_SERVICE
+from streamkeep_common.minimum_level import check_not_outdated, is_outdated
 from streamkeep_common.seams import CallInfo, RpcError, ServerStream, Service, Status, StreamMethod
 from streamkeep_common.seams.network import StreamHandler
 from streamkeep_common.seams.running_time import RunningTimeout
@@ -55,6 +56,7 @@ class RaftReceiver:
     """Serves RaftService, through which other coordinators send Raft messages and snapshots.
 
     `probe` returns this coordinator's identity and state. `install` handles an incoming snapshot stream.
+    `on_older_server` receives the name of a coordinator that is refused for running an older release.
     """
 
     def __init__(
@@ -64,11 +66,13 @@ class RaftReceiver:
         *,
         probe: Callable[[], ProbeResponse],
         install: InstallHandler,
+        on_older_server: Callable[[str], None],
     ) -> None:
         self._local = local
         self._handler = handler
         self._probe = probe
         self._install = install
+        self._on_older_server = on_older_server
         self._open: dict[asyncio.Timeout, None] = {}
 
     def service(self) -> Service:
@@ -120,6 +124,11 @@ class RaftReceiver:
         outcome = admit(hello, self._local.identity, *self._handler.committed_quorum())
         if isinstance(outcome, StreamkeepError):
             raise outcome
+        # Only the highest level tells the release: 0.8.0 also supports levels below this one's minimum.
+        sender = f"coordinator {hello.coordinator_id}"
+        if is_outdated(hello.max_feature_level):
+            self._on_older_server(sender)
+        check_not_outdated(hello.max_feature_level, sender)
         return outcome
 
     async def _listen_until_hung_up(

@@ -88,6 +88,8 @@ class Dependencies:
     log_worker: Worker
     snapshot_worker: Worker
     image: Callable[[], tuple[ClusterImage, int]]
+    on_older_server: Callable[[str], None]
+    """Receives the name of a coordinator that has called, and was refused for running an older release."""
     on_failure: Callable[[Exception], None]
 
 
@@ -346,6 +348,7 @@ class QuorumShell:
             self,
             probe=lambda: describe_self(self.driver, self.local),
             install=self._snapshot_receiver.install,
+            on_older_server=dependencies.on_older_server,
         )
 
     def _cluster_created(self, entry: RaftEntry) -> None:

@@ -71,6 +71,7 @@ class MetadataService:
             coordinators=self._describer.coordinators(image),
             brokers=broker_infos(image),
             topics=topics,
+            feature_level=image.feature_level,
         )
 
     async def watch(self, stream: ServerStream[WatchRequest, WatchResponse]) -> None:

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from streamkeep_common.errors import NoQuorumError, StreamkeepError
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_coordinator.consensus import Consensus
-from streamkeep_coordinator.controller import Controller
+from streamkeep_coordinator.controller import Controller, awaiting_upgrade
 
 LINEARIZABLE_S = 2.0
 FRESH_S = 0.5
@@ -34,7 +35,7 @@ class Reads:
         if (error := self._controller.exclusion()) is not None:
             raise error
         await self._consensus.read_barrier(LINEARIZABLE_S)
-        return self._controller.image
+        return self._image()
 
     async def linearizable_or_stale(self) -> tuple[ClusterImage, bool]:
         """Return the cluster metadata and whether it may be stale.
@@ -46,7 +47,7 @@ class Reads:
         except NoQuorumError:
             if not self._controller.image.cluster_id:
                 raise
-            return self._controller.image, True
+            return self._image(), True
 
     async def fresh_or_stale(self) -> tuple[ClusterImage, bool]:
         """Return the cluster metadata and whether it may be stale, waiting at most 500 ms for a quorum.
@@ -59,12 +60,19 @@ class Reads:
             if (error := self._controller.exclusion()) is not None:
                 raise error
             is_confirmed = await self._is_confirmed()
+            image = self._image()
         except StreamkeepError as error:
             raise RpcError(Status.UNAVAILABLE, str(error)) from error
-        image = self._controller.image
         if not image.cluster_id:
             raise RpcError(Status.UNAVAILABLE, "this coordinator has just joined and has no metadata yet")
         return image, not is_confirmed
+
+    def _image(self) -> ClusterImage:
+        """Return the metadata, or raise UnavailableError while it is still that of an older release."""
+        image = self._controller.image
+        if is_outdated(image.feature_level):
+            raise awaiting_upgrade(image)
+        return image
 
     async def _is_confirmed(self) -> bool:
         if not self._consensus.active_id:

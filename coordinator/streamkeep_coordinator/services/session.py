@@ -28,6 +28,7 @@ from streamkeep_common.methods import (
     SESSION,
     SESSION_SERVICE,
 )
+from streamkeep_common.minimum_level import check_not_outdated, is_outdated
 from streamkeep_common.seams import CallInfo, Clock, ServerStream, Service, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
 from streamkeep_common.version import MAX_VERSION_LENGTH
@@ -41,7 +42,7 @@ from streamkeep_coordinator.metadata.decision import Draft
 from streamkeep_coordinator.metadata.leadership.alter_partitions import alter_partitions
 from streamkeep_coordinator.metadata.leadership.replica_reports import report_replicas
 from streamkeep_coordinator.metadata.limits import MAX_REPLICATED_PER_REQUEST
-from streamkeep_coordinator.metadata.registration import check_cluster, register_broker
+from streamkeep_coordinator.metadata.registration import check_cluster, delays_upgrade, register_broker
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.requests import check_cluster_epoch, first_message
 from streamkeep_coordinator.services.tier import serve_alter_tiers
@@ -154,7 +155,8 @@ class SessionService:
         try:
             session = await self._register(stream, request)
         except StreamkeepError as error:
-            level = logging.DEBUG if isinstance(error, _ASK_ANOTHER) else logging.WARNING
+            is_routine = isinstance(error, _ASK_ANOTHER) or is_outdated(self._controller.image.feature_level)
+            level = logging.DEBUG if is_routine else logging.WARNING
             _logger.log(level, "rejected the registration of a broker at %s: %s", stream.info.peer, error)
             await stream.send(SessionResponse(error=to_proto(error)))
             return
@@ -172,7 +174,9 @@ class SessionService:
         if request.WhichOneof("request") != "register":
             raise InvalidRequestError("a session stream must begin with a registration")
         register: RegisterBroker = request.register
+        self._note_if_older(register)
         session_manager = self._active_tasks.session_manager()
+        check_not_outdated(register.max_feature_level, f"broker {register.broker_id}")
         check_cluster_epoch(register.cluster_epoch, self._consensus.cluster_epoch)
         await self._check_history(register)
         await self._check_is_free(session_manager, register)
@@ -204,6 +208,13 @@ class SessionService:
             incarnation_id=register.incarnation_id,
             registered_index=done.index,
         )
+
+    def _note_if_older(self, register: RegisterBroker) -> None:
+        """Put off the automatic upgrade while this cluster has a broker that would not survive it."""
+        image = self._controller.image
+        is_ours = register.cluster_id in ("", image.cluster_id)
+        if is_outdated(image.feature_level) and is_ours and delays_upgrade(image, register):
+            self._active_tasks.upgrade.older_server_called(f"broker {register.broker_id}")
 
     async def _commit(self, session_manager: SessionManager, register: RegisterBroker) -> Committed[int]:
         """Commit the broker's registration and return its epoch.

@@ -11,14 +11,15 @@ coordinator whose recovery is unfinished.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL, ClusterImage, SnapshotBuilder, apply
 from streamkeep_common.image.apply import LOST_PRODUCER_IDS
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL, HOLD_FEATURE_LEVEL
+from streamkeep_common.image.outdated import new_topic_names, upgrade_records
+from streamkeep_common.minimum_level import is_outdated
 from streamkeep_common.mirroring import first_own_producer_id
 from streamkeep_common.seams import Disk
 from streamkeep_common.tier.names import new_token
@@ -33,12 +34,10 @@ from streamkeep_coordinator.storage.identity import (
 )
 from streamkeep_coordinator.storage.storage import Recovered, Storage
 from streamkeep_proto.v1.metadata_pb2 import (
-    BUCKET_ADOPTED,
     BUCKET_UNDECIDED,
     HOLD_RECOVERY,
     DeletionHold,
     DeletionHoldRecord,
-    FeatureLevelRecord,
     MetadataEntry,
     MetadataRecord,
     ProducerIdsRecord,
@@ -69,16 +68,14 @@ class ForcedRecovery:
     store: TierStoreRecord | None = None
     """The cluster's bucket after the recovery, if it has one."""
     raises_feature_level: bool = False
-    """Whether the recovery raises the feature level, because older brokers would go on using the bucket."""
-    holds_deletion: bool = False
-    """Whether the topics get a hold on deletion. They do if the feature level allows it, because nothing in
-    one log shows that it has the latest settings."""
+    """Whether the log is that of an older release, so that the recovery raises it to the minimum level."""
+    renamed_topics: dict[str, str] = field(default_factory=dict)
+    """The new names that raising the level gives to topics whose names are reserved."""
 
 
 class _Known(NamedTuple):
-    """What a log says about its last index, its latest quorum, and the producer ids that may be in use."""
+    """What a log says about its latest quorum, and the producer ids that may be in use."""
 
-    last_index: int
     quorum: QuorumRecord
     next_producer_id: int
     feature_level: int
@@ -111,16 +108,26 @@ def recover_by_force(
         found = storage.examine()
         known = _summarize(identity, found, path)
         planned = _plan(identity, found, known.quorum, address, after_epoch)
-        planned = replace(planned, holds_deletion=known.feature_level >= HOLD_FEATURE_LEVEL)
+        upgrade: list[MetadataRecord] = []
+        if is_outdated(known.feature_level):
+            image = _replayed(found)
+            upgrade = list(upgrade_records(image))
+            planned = replace(
+                planned,
+                last_index=planned.last_index + 1,
+                raises_feature_level=True,
+                renamed_topics=new_topic_names(image),
+            )
         if known.store is not None:
             choose(known.store, bucket, cluster_id=identity.cluster_id, token=new_token(rng))
-            is_too_low = bucket != BUCKET_ADOPTED and known.feature_level < BUCKET_RECOVERY_FEATURE_LEVEL
-            planned = replace(planned, store=known.store, raises_feature_level=is_too_low)
+            planned = replace(planned, store=known.store)
         if not dry_run:
             storage.recover()
             directory.begin_epoch(planned.cluster_epoch)
             hard_state = (planned.term, planned.coordinator_id, planned.committed_index)
-            storage.write(hard_state=hard_state, entries=_entries(planned, known, identity, now_ms, rng))
+            # The upgrade comes first, because the level at a quorum record decides what the recovery does.
+            batches = [*([upgrade] if upgrade else []), *_new_epochs(planned, known, identity, rng)]
+            storage.write(hard_state=hard_state, entries=_entries(batches, planned, now_ms))
         return planned
     finally:
         storage.close()
@@ -174,37 +181,41 @@ def _plan(
     )
 
 
-def _entries(
-    planned: ForcedRecovery, known: _Known, identity: Identity, now_ms: int, rng: Random
-) -> list[RaftEntry]:
-    """Return an entry for each new cluster epoch, because each skips what one lost epoch may have issued."""
+def _new_epochs(
+    planned: ForcedRecovery, known: _Known, identity: Identity, rng: Random
+) -> Iterator[list[MetadataRecord]]:
+    """Yield an entry's records for each new cluster epoch. Each skips what one lost epoch may have issued."""
     member = sole_member(identity, planned.address)
-    entries: list[RaftEntry] = []
     next_id = max(known.next_producer_id, first_own_producer_id(planned.cluster_id))
-    for index in range(known.last_index + 1, planned.last_index + 1):
-        epoch = planned.cluster_epoch - (planned.last_index - index)
-        quorum = QuorumRecord(cluster_epoch=epoch, members=[member])
-        next_id = skip_producer_ids(next_id, rng, is_final=index == planned.last_index)
+    first_epoch = known.quorum.cluster_epoch + 1
+    for epoch in range(first_epoch, planned.cluster_epoch + 1):
+        next_id = skip_producer_ids(next_id, rng, is_final=epoch == planned.cluster_epoch)
         records = [
-            MetadataRecord(quorum=quorum),
+            MetadataRecord(quorum=QuorumRecord(cluster_epoch=epoch, members=[member])),
             MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=next_id)),
         ]
-        if not entries:  # no broker may see the new epoch without them
+        if epoch == first_epoch:  # no broker may see the new epoch without them
             records += _safeguards(planned)
+        yield records
+
+
+def _safeguards(planned: ForcedRecovery) -> Iterator[MetadataRecord]:
+    if planned.store is not None:
+        yield MetadataRecord(tier_store=planned.store)
+    # Nothing in one log shows that it has the latest settings.
+    yield MetadataRecord(deletion_hold=DeletionHoldRecord(hold=DeletionHold(cause=HOLD_RECOVERY)))
+
+
+def _entries(batches: list[list[MetadataRecord]], planned: ForcedRecovery, now_ms: int) -> list[RaftEntry]:
+    """Return a log entry for each batch of records. The last one gets the planned last index."""
+    entries = []
+    for index, records in enumerate(batches, start=planned.last_index - len(batches) + 1):
+        quorum = next((each.quorum for each in records if each.HasField("quorum")), None)
         data = MetadataEntry(index=index, term=planned.term, time_ms=now_ms, records=records)
         entries.append(
             RaftEntry(index=index, term=planned.term, data=data.SerializeToString(), quorum=quorum)
         )
     return entries
-
-
-def _safeguards(planned: ForcedRecovery) -> Iterator[MetadataRecord]:
-    if planned.raises_feature_level:
-        yield MetadataRecord(feature_level=FeatureLevelRecord(level=BUCKET_RECOVERY_FEATURE_LEVEL))
-    if planned.store is not None:
-        yield MetadataRecord(tier_store=planned.store)
-    if planned.holds_deletion:
-        yield MetadataRecord(deletion_hold=DeletionHoldRecord(hold=DeletionHold(cause=HOLD_RECOVERY)))
 
 
 def skip_producer_ids(next_id: int, rng: Random, *, is_final: bool) -> int:
@@ -251,7 +262,20 @@ def _summarize(identity: Identity, found: Recovered, path: Path) -> _Known:
         raise CannotRecoverError(
             f"the log in {path} has no quorum record: it is empty, or was written at feature level 1"
         )
-    return _Known(_last(found)[0], quorum, next_producer_id, level, store)
+    return _Known(quorum, next_producer_id, level, store)
+
+
+def _replayed(found: Recovered) -> ClusterImage:
+    """Return the metadata with all of the log's entries applied, whether or not they were committed."""
+    image = ClusterImage()
+    if found.snapshot is not None:
+        builder = SnapshotBuilder()
+        for chunk in found.snapshot_chunks:
+            builder.add(chunk.records)
+        image = builder.finish(found.snapshot.index)
+    for entry in found.entries:
+        image, _ = apply(image, MetadataEntry.FromString(entry.data).records, entry.index)
+    return image
 
 
 def _records(found: Recovered) -> Iterator[MetadataRecord]:

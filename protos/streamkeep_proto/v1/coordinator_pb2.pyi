@@ -96,6 +96,7 @@ class GetMetadataResponse(_message.Message):
     BROKERS_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster id, 22 characters."""
     metadata_index: _builtins.int
@@ -106,6 +107,8 @@ class GetMetadataResponse(_message.Message):
     """Increases with each forced recovery of the cluster, after which metadata_index may be lower than before; 0 =
     unspecified.
     """
+    feature_level: _builtins.int
+    """The cluster's feature level; 0 = the coordinator runs 0.8.0 or older, and tells it only in DescribeCluster."""
     @_builtins.property
     def coordinators(self) -> _containers.RepeatedCompositeFieldContainer[Global___CoordinatorInfo]:
         """Sorted by id."""
@@ -128,10 +131,11 @@ class GetMetadataResponse(_message.Message):
         brokers: _abc.Iterable[Global___BrokerInfo] | None = ...,
         topics: _abc.Iterable[Global___TopicInfo] | None = ...,
         cluster_epoch: _builtins.int = ...,
+        feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,7 +1,6 @@
 """Tiered storage, broken on purpose. Each mutant is shown the scene that is about its rule."""
 
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from functools import partial
 from unittest.mock import AsyncMock, patch
 
@@ -200,7 +199,7 @@ def ignore_leases():
 
 
 def follow_any_leaders_start():
-    return patch.object(tier_pointers, "_sets_exact_start", lambda image, before, change: False)
+    return patch.object(tier_pointers, "_sets_exact_start", lambda before, change: False)
 
 
 def spread_the_gap():
@@ -209,7 +208,11 @@ def spread_the_gap():
 
 def recover_without_a_hold():
     rightly = force._safeguards
-    return patch.object(force, "_safeguards", lambda planned: rightly(replace(planned, holds_deletion=False)))
+    return patch.object(
+        force,
+        "_safeguards",
+        lambda planned: [it for it in rightly(planned) if not it.HasField("deletion_hold")],
+    )
 
 
 def open_logs_without_their_hold():

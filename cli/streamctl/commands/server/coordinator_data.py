@@ -195,7 +195,7 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
         "lost": lost,
         "details": [it.to_json() for it in details],
     }
-    del data["former"], data["store"]
+    del data["former"], data["store"], data["renamed_topics"]
     columns = ("CLUSTER", "NEW EPOCH", "COORDINATOR", "ADDRESS", "TERM", "LAST INDEX", "COMMITTED")
     cells = (planned.coordinator_id, planned.address, planned.term, planned.last_index)
     row = (planned.cluster_id, planned.cluster_epoch, *cells, planned.committed_index)
@@ -205,7 +205,7 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
 
 def _findings(planned: ForcedRecovery) -> list[Finding]:
     from streamctl.commands.server import recovery_findings as kinds
-    from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+    from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
     from streamkeep_common.tier.recovery import bucket_findings
 
     others = (each for each in planned.former if each.coordinator_id != planned.coordinator_id)
@@ -213,8 +213,9 @@ def _findings(planned: ForcedRecovery) -> list[Finding]:
         *(kinds.COORDINATOR_DROPPED(item=each.coordinator_id, address=each.address) for each in others),
         kinds.PARTITIONS_DROPPED(),
         kinds.OFFSETS_REUSED(),
-        kinds.DELETION_HELD() if planned.holds_deletion else kinds.DELETION_NOT_HELD(),
+        kinds.DELETION_HELD(),
         *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
-        *([kinds.LEVEL_RAISED(level=BUCKET_RECOVERY_FEATURE_LEVEL)] if planned.raises_feature_level else []),
+        *([kinds.LEVEL_RAISED(level=MIN_FEATURE_LEVEL)] if planned.raises_feature_level else []),
+        *(kinds.TOPIC_RENAMED(item=old, new_name=new) for old, new in planned.renamed_topics.items()),
         *bucket_findings(planned.store),
     ]

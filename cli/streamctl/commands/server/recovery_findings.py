@@ -33,13 +33,6 @@ DELETION_HELD: Final = Kind(
     "filling. Once the cluster runs, check its defaults and each topic's cleanup policy, retention and "
     "retain_for. Then run `streamctl backup apply-retention`.",
 )
-DELETION_NOT_HELD: Final = Kind(
-    "deletion-not-held",
-    Severity.WARNING,
-    "This log may have outdated settings, and its feature level is too low to suspend retention and "
-    "compaction: brokers DELETE RECORDS by those settings at once. Stop the brokers, start the coordinator "
-    "alone, and correct the cluster's defaults and each topic's cleanup policy and retention first.",
-)
 ENTRIES_COMMITTED: Final = Kind(
     "entries-committed",
     Severity.NOTICE,
@@ -48,15 +41,20 @@ ENTRIES_COMMITTED: Final = Kind(
 LEVEL_RAISED: Final = Kind(
     "feature-level-raised",
     Severity.WARNING,
-    "The recovery raises the feature level to {level} for good, because older brokers would go on using the "
-    "bucket. Servers of release 0.2.0 cannot join the cluster afterwards: upgrade every one before it "
-    "starts, or pass --bucket adopt to keep the level.",
+    "This log is from an older release, and the recovery raises its feature level to {level} for good. "
+    "Servers of a release before 0.8.0 cannot join the cluster afterwards: stop all servers, and start them "
+    "on this release.",
+)
+TOPIC_RENAMED: Final = Kind(
+    "topic-renamed",
+    Severity.WARNING,
+    "The name of topic {item} is now reserved, so the recovery renames it to {new_name}.",
 )
 LEVEL_HIGHEST: Final = Kind(
     "feature-level-highest",
     Severity.WARNING,
-    "The rebuilt cluster is at this release's highest feature level. Brokers of release 0.2.0 cannot join "
-    "it: upgrade every one before it starts.",
+    "The rebuilt cluster is at this release's highest feature level. Upgrade every broker to this release "
+    "before it starts.",
 )
 SIZES_UNKNOWN: Final = Kind(
     "sizes-unknown",

@@ -34,6 +34,7 @@ from streamkeep_common.methods import (
     REASSIGN_PARTITIONS,
     REPLICATION_SERVICE,
 )
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import CallInfo, Service
 from streamkeep_proto.v1.broker_pb2 import (
     DescribeLogDirsRequest,
@@ -165,7 +166,9 @@ class FakeReplicas:
 
     async def _metadata(self, _request: GetMetadataRequest, _info: CallInfo) -> GetMetadataResponse:
         coordinator = CoordinatorInfo(coordinator_id=1, address=COORDINATOR, active=True)
-        return GetMetadataResponse(cluster_id="c", metadata_index=1, coordinators=[coordinator])
+        return GetMetadataResponse(
+            feature_level=MIN_FEATURE_LEVEL, cluster_id="c", metadata_index=1, coordinators=[coordinator]
+        )
 
     async def _cluster(self, _request: DescribeClusterRequest, _info: CallInfo) -> DescribeClusterResponse:
         brokers = [BrokerInfo(broker_id=each, address=f"broker-{each}:7201") for each in self.replicas]

@@ -24,6 +24,7 @@ from streamkeep_common.methods import (
     REASSIGN_PARTITIONS,
     SETTINGS_SERVICE,
 )
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import CallInfo, Service
 from streamkeep_proto.v1.broker_pb2 import (
     DeletedRecords,
@@ -137,6 +138,7 @@ class AdminWorld:
 
     async def _metadata(self, request: GetMetadataRequest, _info: CallInfo) -> GetMetadataResponse:
         return GetMetadataResponse(
+            feature_level=MIN_FEATURE_LEVEL,
             cluster_id="world",
             metadata_index=self.metadata_index,
             coordinators=[CoordinatorInfo(coordinator_id=1, address=COORDINATOR, active=True)],

@@ -26,6 +26,7 @@ from streamkeep_common.methods import (
     METADATA_SERVICE,
     PRODUCE,
 )
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.seams.network import CallInfo, Network, Service
 from streamkeep_proto.v1.broker_pb2 import InitProducerRequest, InitProducerResponse
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -151,6 +152,7 @@ class FakeCluster:
         assert len(request.names) <= 1_000, "the coordinators refuse more"
         self.metadata_calls += 1
         return GetMetadataResponse(
+            feature_level=MIN_FEATURE_LEVEL,
             cluster_id="fake",
             cluster_epoch=self.cluster_epoch,
             metadata_index=self.metadata_index,

@@ -32,6 +32,7 @@ from streamkeep_common.methods import (
     QUORUM_SERVICE,
     TRANSFER_LEADERSHIP,
 )
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import CallInfo, RpcError, Service, Status
 from streamkeep_proto.v1.coordinator_pb2 import (
     CoordinatorInfo,
@@ -115,6 +116,7 @@ class FakeCoordinator:
             raise RpcError(Status.UNAVAILABLE, "it belongs to no cluster yet")
         addresses = self.members if self.members is not None else list(self._quorum.coordinators)
         return GetMetadataResponse(
+            feature_level=MIN_FEATURE_LEVEL,
             cluster_id=self.cluster_id,
             cluster_epoch=self.cluster_epoch,
             metadata_index=self._quorum.index,
