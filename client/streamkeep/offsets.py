@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
@@ -10,7 +9,7 @@ from streamkeep._cluster.client import Client
 from streamkeep._cluster.routing import Asked, ask_leaders
 from streamkeep._program.user_values import time_to_read_from
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import NoQuorumError, NotLeaderError, StreamkeepError, TimedOutError
+from streamkeep_common.errors import NotLeaderError, StreamkeepError
 from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_OFFSETS
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
@@ -84,9 +83,7 @@ async def list_offsets(
     async def ask(address: str, asked: list[Asked[OffsetQuestion]], call_s: float) -> Sequence[ListedOffset]:
         request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=level)
         response = await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)
-        await _check_leadership(
-            client, response, [each for each in asked if each.question != "earliest"], call_s
-        )
+        await _check_leadership(client, response, [each for each in asked if each.question != "earliest"])
         return response.offsets
 
     return await ask_leaders(client, questions, ask, timeout_s=timeout_s)
@@ -142,35 +139,14 @@ async def _offset_at(
 
 
 async def _check_leadership(
-    client: Client, response: ListOffsetsResponse, asked: list[Asked[OffsetQuestion]], timeout_s: float
+    client: Client, response: ListOffsetsResponse, asked: list[Asked[OffsetQuestion]]
 ) -> None:
     """Raise a retriable error if the offsets may come from a leader that was replaced."""
-    if not asked:
-        return
-    if not response.linearizable:  # An older broker does not confirm its own leadership.
-        await _refresh_from_quorum(client, timeout_s)
-    elif response.leadership_unconfirmed:
+    if asked and response.leadership_unconfirmed:
         # The broker's followers have confirmed its leadership, but only the coordinators would know of a
         # forced election. Wait briefly for fresh metadata from them.
         await client.metadata.learn((item.topic_partition for item in asked), force=True)
-    else:
-        return
-    _check_leaders_unchanged(client, asked)
-
-
-async def _refresh_from_quorum(client: Client, timeout_s: float) -> None:
-    try:
-        async with asyncio.timeout(timeout_s):
-            error = await client.metadata.refresh(at_once=True)
-    except TimeoutError:
-        raise TimedOutError(
-            "no coordinator confirmed the partition leader in time; check that the coordinators are "
-            "reachable, and try again"
-        ) from None
-    if error is not None:
-        raise error
-    if client.metadata.view.stale:
-        raise NoQuorumError("without a quorum the coordinators cannot confirm the partition leader")
+        _check_leaders_unchanged(client, asked)
 
 
 def _check_leaders_unchanged(client: Client, asked: list[Asked[OffsetQuestion]]) -> None:

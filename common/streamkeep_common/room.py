@@ -50,7 +50,7 @@ class Room:
         self._held: dict[tuple[int, Key], tuple[FileSystem, int]] = {}
         shards = siblings(brokers)
         for number, log_dir in ((broker, each) for broker, listed in dirs.items() for each in listed):
-            # An older broker names no file system, so those of one size on one machine count as one.
+            # If a broker cannot name them, file systems of one size on one machine count as one.
             name = log_dir.file_system or (min({number, *shards.get(number, ())}), log_dir.total_bytes)
             found = FileSystem(log_dir.path, _usable_bytes(log_dir, topic_minimums))
             system = self._systems.setdefault(name, found)

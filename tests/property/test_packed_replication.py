@@ -1,4 +1,4 @@
-"""Packed pushes and acknowledgements mean what their messages do, and damaged ones are refused."""
+"""Packed pushes and acknowledgements arrive unchanged, and damaged ones are refused."""
 
 from contextlib import suppress
 
@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamkeep_broker.log.pushed_frames import check_pushed_frames
-from streamkeep_broker.replication.packing import PushBuilder, acks_of, add_acks, pushes_of
+from streamkeep_broker.replication.packing import Push, PushBuilder, acks_of, add_acks, pushes_of
 from streamkeep_common.errors import CorruptBatchError, InvalidBatchError, InvalidRequestError
 from streamkeep_common.records.frame import produced_header, stamp
 from streamkeep_common.seams import RpcError, Status
@@ -22,15 +22,15 @@ STAMPS = {"base_offset": 0, "leader_epoch": 1, "append_time_ms": 5, "log_append_
 FRAME = stamp(produced_header((0, 0, 1, 5, 5, 1, 0, 0), RECORDS), RECORDS, **STAMPS) + RECORDS
 
 
-def response_of(pushes, *, packs):
-    builder = PushBuilder(packs=packs)
+def response_of(pushes):
+    builder = PushBuilder()
     for header, frames in pushes:
         builder.push(header, frames)
     return b"".join(builder.finish())
 
 
-def request_of(acks, *, packs):
-    add_acks(request := ReplicateRequest(), acks, packs=packs)
+def request_of(acks):
+    add_acks(request := ReplicateRequest(), acks)
     return request.SerializeToString()
 
 
@@ -43,21 +43,19 @@ def damaged(data, damage):
 
 
 @given(st.lists(st.tuples(HEADERS, st.binary(max_size=200)), max_size=5))
-def test_packed_pushes_equal_those_that_protobuf_carries(pushes):
-    packed, plain = (ReplicateResponse.FromString(response_of(pushes, packs=each)) for each in (True, False))
-    assert len(plain.pushes) == len(pushes)
-    assert pushes_of(packed) == pushes_of(plain)
+def test_pushes_arrive_unchanged(pushes):
+    arrived = pushes_of(ReplicateResponse.FromString(response_of(pushes)))
+    assert arrived == [Push(*header, frames, None) for header, frames in pushes]
 
 
 @given(ACKS)
-def test_acknowledgements_arrive_unchanged_in_both_forms(acks):
-    for packs in (True, False):
-        assert acks_of(ReplicateRequest.FromString(request_of(acks, packs=packs))) == acks
+def test_acknowledgements_arrive_unchanged(acks):
+    assert acks_of(ReplicateRequest.FromString(request_of(acks))) == acks
 
 
 @given(st.lists(HEADERS, min_size=1, max_size=3), DAMAGE)
 def test_a_damaged_response_is_refused_or_brings_only_intact_batches(headers, damage):
-    data = damaged(response_of([(each, FRAME) for each in headers], packs=True), damage)
+    data = damaged(response_of([(each, FRAME) for each in headers]), damage)
     with suppress(RpcError, InvalidRequestError, CorruptBatchError, InvalidBatchError):
         for push in pushes_of(parse(ReplicateResponse, data, Status.INTERNAL)):
             check_pushed_frames(push.frames, 0, 0, 1)
@@ -66,7 +64,7 @@ def test_a_damaged_response_is_refused_or_brings_only_intact_batches(headers, da
 
 @given(ACKS, DAMAGE)
 def test_a_damaged_request_is_refused_or_brings_whole_acknowledgements(acks, damage):
-    data = damaged(request_of(acks, packs=True), damage)
+    data = damaged(request_of(acks), damage)
     with suppress(RpcError, InvalidRequestError):
         found = acks_of(parse(ReplicateRequest, data, Status.INVALID_ARGUMENT))
-        assert acks_of(ReplicateRequest.FromString(request_of(found, packs=False))) == found
+        assert acks_of(ReplicateRequest.FromString(request_of(found))) == found

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from random import Random
 
 from streamkeep_broker.groups.group import Group, Groups
-from streamkeep_broker.groups.records import Change, group_change, to_record
+from streamkeep_broker.groups.records import Change, to_record
 from streamkeep_broker.groups.topics import Topics
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_broker.hosting.store import Record, ShardLog, Store
@@ -22,11 +22,6 @@ BATCH_BYTES = MIB
 A crash may lose the later batches of such a write.
 """
 
-BARRIER_KEY, _ = to_record(group_change("", None))
-"""The key of a tombstone that is written only so that the followers' acknowledgements confirm leadership.
-
-The tombstone deletes nothing, because no group has an empty name.
-"""
 
 AbortTransaction = Callable[[str, bytes], Awaitable[None]]
 """Aborts a producer's open transaction, given its transactional id and incarnation id, and waits for that."""

@@ -13,8 +13,7 @@ from streamkeep_broker.groups.assignors import ASSIGNORS
 from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.authorization.terms import READ, TOPIC
 from streamkeep_common.errors import InvalidGroupRequestError
-from streamkeep_common.image import SECURITY_FEATURE_LEVEL, ClusterImage, TopicImage
-from streamkeep_common.image.features import TEAM_ACLS_FEATURE_LEVEL
+from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_PATTERN
 from streamkeep_common.security.identity import interned
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
@@ -40,7 +39,7 @@ class Topics:
     @property
     def is_restricted(self) -> bool:
         """Whether ACLs are enforced. If so, each group member's record also stores its principal."""
-        return self._authorizer is not None and self.image.feature_level >= SECURITY_FEATURE_LEVEL
+        return self._authorizer is not None
 
     def update(self, image: ClusterImage) -> bool:
         """Switch to new cluster metadata, and return whether topics, partitions or ACLs changed."""
@@ -80,13 +79,8 @@ class Topics:
         )
 
     def groups_to_store(self, subscription: Subscription, principal_groups: Iterable[str]) -> list[str]:
-        """Return the groups of a member's token if `matched` needs them, and its record may have them."""
-        is_needed = subscription.pattern and self.is_restricted
-        return (
-            sorted(principal_groups)
-            if is_needed and self.image.feature_level >= TEAM_ACLS_FEATURE_LEVEL
-            else []
-        )
+        """Return the groups of a member's token if `matched` needs them."""
+        return sorted(principal_groups) if subscription.pattern and self.is_restricted else []
 
     def _match(self, pattern: str) -> tuple[str, ...]:
         """Return the names of the non-internal topics that fully match the pattern."""

@@ -45,25 +45,19 @@ NO_PRODUCER = 0
 class InternalTopic:
     """Tells `host` when this broker starts or stops leading a partition of an internal topic.
 
-    `host` is the group or transaction host that stores its state in the topic. It must not use the
-    record key `barrier_key`, which is reserved for leadership checks.
+    `host` is the group or transaction host that stores its state in the topic.
     """
-
-    # Followers that run an older broker version can confirm this broker's leadership only by acknowledging a
-    # record. For them, the leadership check appends a tombstone with the key `barrier_key`.
 
     def __init__(
         self,
         host: Host[Any],
         *,
-        barrier_key: bytes,
         partitions: Partitions,
         leadership_check: LeadershipCheck,
         clock: Clock,
         on_failure: Callable[[Exception], None],
     ) -> None:
         self._host = host
-        self._barrier_key = barrier_key
         self._partitions = partitions
         self._leadership_check = leadership_check
         self._clock = clock
@@ -100,7 +94,7 @@ class InternalTopic:
             self._host.resigned(number)
         if partition.leadership is not None:
             log = self._logs[number] = _LeaderLog(
-                partition, partition.leadership, self._leadership_check, self._barrier_key, self._clock
+                partition, partition.leadership, self._leadership_check, self._clock
             )
             self._host.elected(number, log)
             self._loads[number] = run_watched(self._load(number, log), self._on_failure)
@@ -122,14 +116,12 @@ class _LeaderLog:
         partition: Partition,
         leadership: Leadership,
         leadership_check: LeadershipCheck,
-        barrier_key: bytes,
         clock: Clock,
     ) -> None:
         self.partition = partition
         self.leader_epoch = leadership.leader_epoch
         self._epoch_start_offset = leadership.epoch_start_offset
         self._leadership_check = leadership_check
-        self._barrier_key = barrier_key
         self._clock = clock
         self._watermark_moved = AutoResetEvent()
         self._is_closed = False
@@ -202,13 +194,7 @@ class _LeaderLog:
         leadership.wait(pending, self.partition.log.log_end_offset)
         leadership.check_waiters()
         await pending.stored
-        try:
-            await self._leadership_check.confirm(self.partition, self.leader_epoch)
-        except NotLeaderError:
-            if not leadership.has_followers_without_probes:
-                raise
-            # Followers of an older version can confirm their leader only by acknowledging a record.
-            await self.append([(self._barrier_key, None)])
+        await self._leadership_check.confirm(self.partition, self.leader_epoch)
 
     def _check_open(self) -> None:
         if self._is_closed:

@@ -25,7 +25,7 @@ from streamkeep_common.errors import (
     raise_if_error,
     to_proto,
 )
-from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams import CallInfo, UnaryMethod
 from streamkeep_common.seams.network import Q, R
@@ -166,17 +166,6 @@ class Forwarder:
         """Try to wait until the broker's metadata has the client's changes, for its next request to see."""
         with suppress(StreamkeepError):  # The changes are committed, even if this broker is behind.
             await self.current_image(client)
-
-    def check_level(self, what: str) -> Failure | None:
-        """Return a failure if a coordinator could be too old for `what`, and would ignore it."""
-        level = self._broker.image().feature_level
-        if level >= KAFKA_ADMIN_FEATURE_LEVEL:
-            return None
-        return Failure(
-            ErrorCode.INVALID_REQUEST,
-            f"{what} needs feature level {KAFKA_ADMIN_FEATURE_LEVEL}, and the cluster is at {level}: raise "
-            "it with `streamctl cluster upgrade`",
-        )
 
     async def change_topics(
         self,

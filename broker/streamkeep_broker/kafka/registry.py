@@ -39,16 +39,10 @@ from streamkeep_broker.kafka.wire.handshake import (
     FinalizedFeature,
     SupportedFeature,
 )
-from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL, SHARE_GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_GROUP_NAME
 
-_FEATURES: Final = (
-    ("transaction.version", 2, KAFKA_TRANSACTIONS_FEATURE_LEVEL),
-    ("share.version", 1, SHARE_GROUPS_FEATURE_LEVEL),
-    ("share.version", 2, SHARE_DELIVERY_FEATURE_LEVEL),
-)
-"""Kafka's features, each with its ascending versions and the feature levels that enable them."""
+_FEATURES: Final = {"transaction.version": 2, "share.version": 2}
+"""Kafka's features, each with the version that is served."""
 
 
 class VersionHandlers(Handlers):
@@ -57,20 +51,17 @@ class VersionHandlers(Handlers):
     @handles(API_VERSIONS, access=BEFORE_AUTHENTICATION)
     async def api_versions(self, request: ApiVersionsRequest, call: Call) -> ApiVersionsResponse:
         call.connection.client_software = request.client_software_name[:MAX_GROUP_NAME]
-        level = self.broker.image().feature_level
-        response = ApiVersionsResponse(api_keys=advertised_at(level))
+        response = ApiVersionsResponse(api_keys=list(ADVERTISED))
         if call.version >= 4:  # Older clients reject a feature whose minimum version is 0.
             response.supported_features = [
                 SupportedFeature(name=name, min_version=0, max_version=version)
-                for name, version in {name: version for name, version, _ in _FEATURES}.items()
+                for name, version in _FEATURES.items()
             ]
-        if level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
-            enabled = {name: version for name, version, since in _FEATURES if level >= since}
-            response.finalized_features_epoch = level
-            response.finalized_features = [
-                FinalizedFeature(name=name, max_version_level=version, min_version_level=version)
-                for name, version in enabled.items()
-            ]
+        response.finalized_features_epoch = self.broker.image().feature_level
+        response.finalized_features = [
+            FinalizedFeature(name=name, max_version_level=version, min_version_level=version)
+            for name, version in _FEATURES.items()
+        ]
         return response
 
 
@@ -109,12 +100,6 @@ ADVERTISED: Final[tuple[ApiVersion, ...]] = tuple(
     ApiVersion(api_key=api.key, min_version=api.min_version, max_version=api.max_version)
     for api in (route.api for route in ROUTES)
 )
-
-
-def advertised_at(feature_level: int) -> list[ApiVersion]:
-    return [
-        each for each, route in zip(ADVERTISED, ROUTES, strict=True) if route.feature_level <= feature_level
-    ]
 
 
 def api_table() -> str:

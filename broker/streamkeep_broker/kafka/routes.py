@@ -44,7 +44,6 @@ class Route:
     access: Access
     quota: str
     is_pipelined: bool
-    feature_level: int = 0
 
 
 class Handlers:
@@ -66,12 +65,12 @@ class Handlers:
 
 
 def handles(
-    api: Api[Q, R], *, access: Access, quota: str = "", is_pipelined: bool = False, feature_level: int = 0
+    api: Api[Q, R], *, access: Access, quota: str = "", is_pipelined: bool = False
 ) -> Callable[[Callable[[H, Q, Call], Awaitable[R | None]]], Callable[[H, Q, Call], Awaitable[R | None]]]:
     """Mark a method of a `Handlers` class as the handler of an API.
 
     `quota` names the byte-rate quota that `Call.charge` counts against. If it is not given, the request
-    counts against the request-rate quota. Below `feature_level`, the API is neither advertised nor served.
+    counts against the request-rate quota.
 
     A handler normally returns its response, and only then does the connection's next request start. With
     `is_pipelined`, the handler may return None and respond later with `Call.respond`. The next pipelined
@@ -81,7 +80,7 @@ def handles(
     def mark(
         handler: Callable[[H, Q, Call], Awaitable[R | None]],
     ) -> Callable[[H, Q, Call], Awaitable[R | None]]:
-        vars(handler)["route"] = Route(api, handler, access, quota, is_pipelined, feature_level)
+        vars(handler)["route"] = Route(api, handler, access, quota, is_pipelined)
         return handler
 
     return mark

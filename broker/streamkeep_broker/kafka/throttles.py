@@ -9,10 +9,9 @@ from collections.abc import Mapping, Sequence
 
 from streamkeep_broker.kafka.ignored_configs import THROTTLE_RATE
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, IncrementalConfig
-from streamkeep_common.errors import InvalidRequestError, InvalidSettingError
+from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
-from streamkeep_common.image.throttles import REPLICA_LISTS, names_broker, rate_key, throttled_topics
+from streamkeep_common.image.throttles import REPLICA_LISTS, rate_key, throttled_topics
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
 
 
@@ -33,24 +32,10 @@ def new_rates(configs: Sequence[IncrementalConfig]) -> dict[str, str | None]:
 def topic_changes(
     image: ClusterImage, broker_id: int, rates: Mapping[str, str | None]
 ) -> list[AlterTopicSettings]:
-    """Return the changes to the topics that store a broker's rates, or must do so at this feature level.
-
-    Raises InvalidRequestError if a rate cannot be stored.
-    """
-    topics = throttled_topics(image)
-    changes = {topic.name: AlterTopicSettings(name=topic.name) for topic in topics}
-    for name, rate in rates.items():
-        key = rate_key(name, broker_id)
-        holders = [topic for topic in topics if key in topic.kafka_configs]
-        if rate is None:
-            for topic in holders:
-                changes[topic.name].unset_kafka_configs.append(key)
-        elif image.feature_level < DEFAULTS_FEATURE_LEVEL:
-            holders += [topic for topic in topics if names_broker(topic, broker_id)]
-            if not holders:
-                raise InvalidRequestError(
-                    f"No topic throttles a replica on broker {broker_id}. Set {REPLICA_LISTS[name]} first."
-                )
-            for topic in holders:
-                changes[topic.name].kafka_configs[key] = rate
-    return [each for each in changes.values() if each.kafka_configs or each.unset_kafka_configs]
+    """Return the changes that remove a broker's deleted rates from the topics that still store them."""
+    deleted = [rate_key(name, broker_id) for name, rate in rates.items() if rate is None]
+    return [
+        AlterTopicSettings(name=topic.name, unset_kafka_configs=stored)
+        for topic in throttled_topics(image)
+        if (stored := [key for key in deleted if key in topic.kafka_configs])
+    ]

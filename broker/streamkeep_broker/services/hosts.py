@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from streamkeep_broker.groups.host import GroupHost
-from streamkeep_broker.groups.store import BARRIER_KEY, GroupEnvironment
+from streamkeep_broker.groups.store import GroupEnvironment
 from streamkeep_broker.groups.topics import Topics
 from streamkeep_broker.hosting.internal_topic import InternalTopic
 from streamkeep_broker.hosting.peers import Peers
@@ -30,7 +30,7 @@ from streamkeep_broker.transactions.host import TransactionEnvironment, Transact
 from streamkeep_broker.transactions.host_calls import HostCalls
 from streamkeep_broker.transactions.markers import MarkerSender
 from streamkeep_common.access.control import AccessControl
-from streamkeep_common.image import GROUPS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL, ClusterImage
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.methods import ARBITRATE, LIST_OFFSETS, SHARE_GROUP_SERVICE, WRITE_DEAD_LETTERS
 from streamkeep_common.seams import Clock, Network, Service
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
@@ -76,8 +76,8 @@ class Hosts:
             clock=clock,
             on_failure=on_failure,
         )
-        self._offsets_topic = topic(self.groups, barrier_key=BARRIER_KEY)
-        self._transactions_topic = topic(self.transactions, barrier_key=b"")
+        self._offsets_topic = topic(self.groups)
+        self._transactions_topic = topic(self.transactions)
         self._assemble_services(access, leadership_check)
 
     def _assemble_services(self, access: AccessControl, leadership_check: LeadershipCheck) -> None:
@@ -129,13 +129,10 @@ class Hosts:
 
         Call this after the broker's partitions have applied the metadata.
         """
-        # Below the required feature level, a topic with an internal topic's name is an ordinary user topic.
         self.peers.image_changed(image)
         self.groups.image_changed(image)
-        if image.feature_level >= TRANSACTIONS_FEATURE_LEVEL:
-            self._transactions_topic.start()
-        if image.feature_level >= GROUPS_FEATURE_LEVEL:
-            self._offsets_topic.start()
+        self._transactions_topic.start()
+        self._offsets_topic.start()
 
     async def stop_groups(self) -> None:
         """Stop writing to `__consumer_offsets`, and stop the work queues.

@@ -184,8 +184,7 @@ def _epoch_before(partition: Partition, offset: int) -> int:
 async def _before_trailing_markers(partition: Partition, end_offset: int) -> int:
     """Return the end offset of the last batch that has records, ignoring the transaction markers after it.
 
-    Consumers of release 0.1.0 notice that they have reached an end offset only when they deliver a record. If
-    the end offset came after a marker, they would wait forever.
+    A reader commits the offset after its last record, so a lag that counted those markers would never be 0.
     """
     log = partition.log
     while end_offset > log.log_start_offset:

@@ -14,10 +14,8 @@ from streamkeep_broker.transactions.participants import Participant, pack, unpac
 from streamkeep_common.errors import (
     InvalidRequestError,
     StreamkeepError,
-    TransactionHostUnavailableError,
     to_proto,
 )
-from streamkeep_common.image import TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_TRANSACTION_GROUPS, MAX_TRANSACTION_PARTITIONS
 from streamkeep_common.seams import CallInfo
 from streamkeep_common.tasks import gather_results
@@ -45,7 +43,6 @@ class ParticipantsService:
 
         The group is added to the transaction first, so that it is certain to get the transaction's marker.
         """
-        self._check_level()
         pending_offsets.check_request(request)
         shard, ticket = self._groups.find(request.group), request.ticket
         store = shard.store
@@ -61,7 +58,6 @@ class ParticipantsService:
         return StageOffsetsResponse()
 
     async def write_markers(self, request: WriteMarkersRequest, _call: CallInfo) -> WriteMarkersResponse:
-        self._check_level()
         participants = unpack(request.participants)
         if request.producer_id < 1 or request.marker_epoch < 1:
             raise InvalidRequestError("a marker's producer id and epoch must be at least 1")
@@ -102,14 +98,3 @@ class ParticipantsService:
         except StreamkeepError as error:
             return error
         return None
-
-    def _check_level(self) -> None:
-        """Raise if the cluster's feature level is too low for transactions.
-
-        The error is retriable, because this broker may not have learned of a recent upgrade yet.
-        """
-        if self._groups.topics.image.feature_level < TRANSACTIONS_FEATURE_LEVEL:
-            raise TransactionHostUnavailableError(
-                f"transactions need feature level {TRANSACTIONS_FEATURE_LEVEL}, which this broker has not "
-                "seen the cluster reach; finish upgrading the cluster and try again"
-            )

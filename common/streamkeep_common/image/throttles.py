@@ -44,12 +44,6 @@ def broker_rates(image: ClusterImage, broker_id: int) -> dict[str, str]:
     return {name: stored[key] for name in REPLICA_LISTS if (key := rate_key(name, broker_id)) in stored}
 
 
-def names_broker(topic: TopicImage, broker_id: int) -> bool:
-    """Return whether one of the topic's lists may include a replica on the broker."""
-    listed = _listed(topic, LEADER_RATE) | _listed(topic, FOLLOWER_RATE)
-    return any(each == "*" or each.endswith(f":{broker_id}") for each in listed)
-
-
 def move_rates(image: ClusterImage) -> dict[tuple[bytes, int], int]:
     """Return the bytes per second for each new replica of the throttled moves, by topic id and partition.
 

@@ -2,14 +2,11 @@
 
 import asyncio
 from contextlib import suppress
-from unittest.mock import patch
 
 import pytest
 
 from streamkeep import Admin, Client, Consumer, Producer
-from streamkeep.errors import NotLeaderError, StreamkeepError, TransactionAbortedError
-from streamkeep_broker.replication.pushing.followed import FollowedPartition
-from streamkeep_broker.services.offsets import OffsetsService
+from streamkeep.errors import NotLeaderError, TransactionAbortedError
 from streamkeep_common import topics
 from tests.simulator.groups.story import few_offsets_partitions
 from tests.simulator.simulation import run_simulation
@@ -52,39 +49,11 @@ async def replace_leader(stage):
     return stranded
 
 
-@pytest.fixture
-def older_brokers():
-    """They answer without a confirmation, and do not say that they had one."""
-
-    async def list_offsets(self, request, call):
-        with patch.object(self, "_leadership_check") as check:
-            check.confirm_all = lambda _: asyncio.sleep(0, {})
-            response = await rightly(self, request, call)
-        response.linearizable = False
-        return response
-
-    rightly = OffsetsService.list_offsets
-    with patch.object(OffsetsService, "list_offsets", list_offsets):
-        yield
-
-
 def test_a_replaced_leader_reports_no_end_offset():
     async def story(stage):
         admin = Admin(await replace_leader(stage))
         with pytest.raises(NotLeaderError, match="still leads"):
             await asyncio.wait_for(end_offset(admin), 60)
-        stage.cluster.fabric.heal()
-        assert await end_offset(admin) == 3
-
-    play(story, brokers=3)
-
-
-def test_the_quorum_is_asked_about_the_end_offset_of_an_older_broker(older_brokers):
-    async def story(stage):
-        admin = Admin(await replace_leader(stage))
-        with pytest.raises(StreamkeepError) as raised:
-            await end_offset(admin)
-        assert raised.value.retriable
         stage.cluster.fabric.heal()
         assert await end_offset(admin) == 3
 
@@ -128,8 +97,7 @@ def test_reads_go_on_with_a_quorum_while_too_few_replicas_are_in_sync():
     play(story, brokers=3)
 
 
-@pytest.mark.parametrize("followers_answer_probes", [True, False])
-def test_members_and_transactions_go_on_without_a_coordinator(followers_answer_probes):
+def test_members_and_transactions_go_on_without_a_coordinator():
     async def story(stage):
         await write(stage.client, b"0")
         member, producer = await stage.member(), await stage.producer()
@@ -141,8 +109,7 @@ def test_members_and_transactions_go_on_without_a_coordinator(followers_answer_p
         assert (await member.next_batches())[0].values == [b"1"]
         await commit_one(producer, b"after")
 
-    with patch.object(FollowedPartition, "answers_probes", followers_answer_probes):
-        play(story, brokers=3)
+    play(story, brokers=3)
 
 
 async def copy_all(client, transactional_id):

@@ -10,7 +10,6 @@ from streamkeep import Producer
 from streamkeep_broker.groups.queues.frames import DecodedFrames, Frame
 from streamkeep_broker.groups.shares.calls import host_of
 from streamkeep_broker.kafka import connection
-from streamkeep_broker.kafka.relay.permits import ArbiterLinks
 from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
 from tests.simulated.queues.test_share_sessions import QUEUE, counts, with_group
 from tests.support.kafka.share_admin import RawShareGroup
@@ -224,16 +223,6 @@ def test_consumers_go_on_without_their_arbiter_and_then_use_the_next(fault):
         await work_until(4, {worker: 1})
         assert not worker.buffer
 
-    on_three_brokers(story)
-
-
-def test_no_arbiter_is_asked_below_its_feature_level(monkeypatch):
-    async def story(group):
-        await fill(group, 1)
-        await work_until(3, {AtOnce(group, "m"): 0})
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 19)
-    monkeypatch.delattr(ArbiterLinks, "_run")
     on_three_brokers(story)
 
 

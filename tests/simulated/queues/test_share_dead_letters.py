@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from streamkeep import Consumer
-from streamkeep.errors import StreamkeepError
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
@@ -192,17 +191,4 @@ def test_an_invalid_topic_name_is_refused():
         for name in ("__consumer_offsets", "dlq.a b", "d" * 250):
             assert await configure(group, name) == ErrorCode.INVALID_CONFIG
 
-    with_group(story)
-
-
-def test_dead_letters_wait_for_their_feature_level(monkeypatch):
-    async def story(group):
-        assert await configure(group)
-        with pytest.raises(StreamkeepError, match="feature level 20"):
-            await group.admin.create_topic(TOPIC, partitions=1, settings=OPTED_IN)
-        await group.admin.upgrade_features()
-        await asyncio.sleep(1)
-        await prepare(group)
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 19)
     with_group(story)

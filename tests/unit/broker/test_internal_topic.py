@@ -50,7 +50,6 @@ def keep_state(node: Node) -> tuple[InternalTopic, KeptState]:
     state = KeptState()
     topic = InternalTopic(
         state,
-        barrier_key=b"",
         partitions=node.broker.partitions,
         leadership_check=node.broker._services.leadership_check,
         clock=node.machine.clock,
@@ -123,7 +122,6 @@ def start_in(world: Led, *others: Led) -> tuple[InternalTopic, KeptState]:
     state = KeptState()
     topic = InternalTopic(
         state,
-        barrier_key=b"",
         partitions=cast(Partitions, partitions),
         leadership_check=None,
         clock=world.clock,

@@ -19,8 +19,7 @@ from streamkeep_broker.groups.describe import classic_partitions, list_partition
 from streamkeep_broker.groups.group import CONSUMER, ClassicMember
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_broker.hosting.host import TICK_S
-from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnsupportedFeatureError
-from streamkeep_common.image import KAFKA_FEATURE_LEVEL
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.groups_pb2 import ClassicGroupInfo, GroupInfo, MemberInfo, Subscription
 
 T = TypeVar("T")
@@ -89,8 +88,6 @@ class ClassicGroups:
 
     async def join(self, name: str, request: Join) -> Joined:
         """Handle JoinGroup: add or update the member, and wait until a generation that includes it begins."""
-        if self._environment.topics.image.feature_level < KAFKA_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(f"classic groups need feature level {KAFKA_FEATURE_LEVEL}")
         machine = self._machines[name] = self._machine(name)
         return await self._ask(partial(self._join, machine, request))
 

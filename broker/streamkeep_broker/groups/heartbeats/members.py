@@ -23,7 +23,6 @@ from streamkeep_common.errors import (
     UnavailableError,
     UnknownMemberError,
 )
-from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import (
     CLOSED_BY_PROGRAM,
@@ -236,9 +235,6 @@ class HeartbeatMembers:
 
     def _awaited_topics(self, member: Member) -> Container[bytes]:
         """Return the ids of the topics in which the client must acknowledge its assigned partitions."""
-        # Below this feature level, unacknowledged partitions cannot be stored, so no topic may be skipped.
-        if self._topics.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
-            return self._topics.image.topics
         return {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
 
     def _store_unconfirmed(self, group: Group, member: Member, state: Reconciliation) -> None:
@@ -278,10 +274,9 @@ class HeartbeatMembers:
         request = LeaveGroup(reason=CLOSED_BY_PROGRAM, keeps_place=keeps_place)
         if keeps_place:
             self._consumers.release(group, member, member.releasing)
-            if self._topics.image.feature_level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
-                about = ConsumerMemberRecord(has_left=True)
-                about.MergeFrom(member.about)
-                self._store.write([member_change(group.name, member.member_id, about)])
+            about = ConsumerMemberRecord(has_left=True)
+            about.MergeFrom(member.about)
+            self._store.write([member_change(group.name, member.member_id, about)])
         self._consumers.leave(group.name, member.member_id, request)
 
     def _presence(self, group: Group, member_id: str) -> Presence:

@@ -30,7 +30,7 @@ from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import configs_change
 from streamkeep_broker.groups.shares import calls, membership
 from streamkeep_broker.groups.shares.configs import ShareConfig, altered_configs
-from streamkeep_broker.groups.shares.letters import setters_after, storable_configs
+from streamkeep_broker.groups.shares.letters import setters_after
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     GroupLoadingError,
@@ -100,10 +100,9 @@ class ShareGroups:
         return ShareConfig.of(self._store.groups.configs.get(name, {}), settings)
 
     def alter_configs(self, request: AlterGroupConfigsRequest, caller: ConfigSetter) -> None:
-        membership.check_level(self._topics.image)
         name, groups = request.group, self._store.groups
         current = GroupConfigsRecord(values=groups.configs.get(name), setters=groups.setters.get(name))
-        configs = storable_configs(self._topics.image, altered_configs(current.values, request))
+        configs = altered_configs(current.values, request)
         setters = setters_after(request, current, configs, caller if self._topics.is_restricted else None)
         is_same = current == GroupConfigsRecord(values=configs, setters=setters)
         changes = [] if is_same else [configs_change(name, configs, setters)]

@@ -16,14 +16,12 @@ from streamkeep_common.errors import (
     AuthorizationFailedError,
     InvalidRequestError,
     InvalidSettingError,
-    UnsupportedFeatureError,
 )
-from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL
+from streamkeep_common.image import TopicImage
 from streamkeep_common.records import FRAME_HEADER_BYTES, Codec, decode_batch, encode_batch
 from streamkeep_common.records.check import ConvertedRecords
 from streamkeep_common.settings import TopicSettings
-from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_CONFIGS, DEAD_LETTER_TOPIC
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
 from streamkeep_proto.v1.group_records_pb2 import GroupConfigsRecord
 from streamkeep_proto.v1.groups_pb2 import AlterGroupConfigsRequest, ConfigSetter
 from streamkeep_proto.v1.records_pb2 import RecordBatch
@@ -98,21 +96,6 @@ def describe_letters(batch: RecordBatch) -> ConvertedRecords:
 
 
 # --- access ---
-
-
-def storable_configs(image: ClusterImage, configs: dict[str, str]) -> dict[str, str]:
-    """Return a group's configs as the feature level can store them. Raises UnsupportedFeatureError.
-
-    The dead-letter configs may always have their defaults, because programs write back what they have read.
-    """
-    if image.feature_level >= SHARE_DELIVERY_FEATURE_LEVEL:
-        return configs
-    if any(Destination.of(configs)):
-        raise UnsupportedFeatureError(
-            f"the dead letters of share groups need feature level {SHARE_DELIVERY_FEATURE_LEVEL}, and the "
-            f"cluster is at {image.feature_level}: raise it with `streamctl cluster upgrade`"
-        )
-    return {name: text for name, text in configs.items() if name not in DEAD_LETTER_CONFIGS}
 
 
 def is_vouched_for(request: AlterGroupConfigsRequest, before: Destination, after: Destination) -> bool:

@@ -14,23 +14,13 @@ from streamkeep_broker.groups.records import Change, assignment_change, group_ch
 from streamkeep_common.errors import (
     GroupFullError,
     InconsistentGroupProtocolError,
-    UnsupportedFeatureError,
 )
-from streamkeep_common.image import ClusterImage, TopicImage
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.image import TopicImage
 from streamkeep_common.share_groups import SHARE_PROTOCOL_TYPE
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord, GroupRecord
 
 MAX_SHARE_MEMBERS = 1_000
 """The most that Kafka can be configured to allow."""
-
-
-def check_level(image: ClusterImage) -> None:
-    if image.feature_level < SHARE_GROUPS_FEATURE_LEVEL:
-        raise UnsupportedFeatureError(
-            f"share groups and group configs need feature level {SHARE_GROUPS_FEATURE_LEVEL}, and the "
-            f"cluster is at {image.feature_level}: raise it with `streamctl cluster upgrade`"
-        )
 
 
 def check_shared(group: Group) -> None:

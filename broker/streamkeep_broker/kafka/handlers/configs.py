@@ -24,7 +24,7 @@ from streamkeep_broker.kafka.configs import (
     describe_topic,
     setting_changes,
 )
-from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder
+from streamkeep_broker.kafka.forwarding import Failure, Forwarder
 from streamkeep_broker.kafka.handlers.group_configs import GroupConfigs
 from streamkeep_broker.kafka.handlers.topics import (
     denial,
@@ -65,7 +65,6 @@ from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPI
 from streamkeep_common.errors import InvalidSettingError, StreamkeepError
 from streamkeep_common.image import TopicImage
 from streamkeep_common.image.defaults import BUILT_IN
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import KEEP_EVERYTHING
@@ -80,10 +79,6 @@ _ALTER_ACCESS: Final = Access(
 )
 _UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics, groups and brokers have configs.")
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The resource is listed more than once.")
-_NO_DEFAULTS: Final = Failure(
-    ErrorCode.INVALID_REQUEST,
-    f"A cluster-wide default needs feature level {DEFAULTS_FEATURE_LEVEL}: run `streamctl cluster upgrade`.",
-)
 
 
 class ConfigHandlers(Handlers):
@@ -267,8 +262,6 @@ class ConfigHandlers(Handlers):
         image = await forwarder.current_image(call.info)
         request = cluster_changes(image, broker_id, configs)
         if broker_id is not None:
-            if request.kafka_configs and (failure := forwarder.check_level("a replication throttle")):
-                return failure
             results = await forwarder.change_topics(
                 methods.ALTER_TOPIC_SETTINGS,
                 lambda some: AlterTopicSettingsRequest(topics=some, validate_only=validate_only),
@@ -277,8 +270,6 @@ class ConfigHandlers(Handlers):
             )
             if failure := next((each for each in results if isinstance(each, Failure)), None):
                 return failure
-        if image.feature_level < DEFAULTS_FEATURE_LEVEL:
-            return _NO_DEFAULTS if broker_id is None and request.kafka_configs else SUCCESS
         request.validate_only = validate_only
         (outcome,) = await forwarder.call_each(methods.ALTER_TOPIC_DEFAULTS, [request], call.info)
         return outcome

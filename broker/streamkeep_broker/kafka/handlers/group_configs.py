@@ -10,7 +10,6 @@ from typing import Final, TypeVar
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.groups.shares import calls
 from streamkeep_broker.groups.shares.configs import BOOLEANS, BROKER_DEFAULTS, GROUP_CONFIGS, default_configs
-from streamkeep_broker.groups.shares.membership import check_level
 from streamkeep_broker.kafka.broker_configs import Configs
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.configs import described_config
@@ -26,8 +25,7 @@ from streamkeep_broker.kafka.wire.configs import (
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import ALTER_CONFIGS, DESCRIBE_CONFIGS, GROUP
-from streamkeep_common.errors import StreamkeepError, UnsupportedFeatureError, raise_if_error
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
+from streamkeep_common.errors import StreamkeepError, raise_if_error
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.security.server_calls import forwarding_headers
 from streamkeep_common.settings.kafka_names import ConfigType
@@ -49,8 +47,6 @@ class GroupConfigs:
 
     async def names(self, call: Call) -> list[str] | Failure:
         """Return the names whose configs are set, and which the client may describe."""
-        if self._broker.image().feature_level < SHARE_GROUPS_FEATURE_LEVEL:
-            return []
         names = await self._retry(partial(calls.list_configured, self._peers))
         if isinstance(names, Failure):
             return names
@@ -107,10 +103,6 @@ class GroupConfigs:
             return Failure(ErrorCode.INVALID_REQUEST, "A group name must have 1 to 249 printable characters.")
         if code:
             return Failure(code, "Authorization failed.")
-        try:
-            check_level(self._broker.image())
-        except UnsupportedFeatureError as error:
-            return Failure(ErrorCode.INVALID_REQUEST, error.message)
         return None
 
     async def _retry(self, attempt: Callable[[], Awaitable[T]]) -> T | Failure:

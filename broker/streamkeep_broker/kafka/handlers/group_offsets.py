@@ -54,7 +54,7 @@ from streamkeep_common.errors import (
     raise_if_error,
     to_proto,
 )
-from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage, PartitionImage
+from streamkeep_common.image import ClusterImage, PartitionImage
 from streamkeep_common.image.history import recovery_time_ms
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_proto.v1.broker_pb2 import EARLIEST, ListOffsetsRequest
@@ -106,7 +106,7 @@ class GroupOffsetHandlers(Handlers):
             for topic in topics
         ]
         offsets = [
-            TopicOffsets(topic_id=target[0], partitions=[_to_offset(item, image)])
+            TopicOffsets(topic_id=target[0], partitions=[_to_offset(item)])
             for topic, resolved in zip(topics, targets, strict=True)
             for item in topic.partitions
             if isinstance(target := resolved[item.partition_index], tuple)
@@ -366,13 +366,13 @@ def _result(
     return wire.TopicResult(name=name, partitions=partitions)
 
 
-def _to_offset(item: _CommittedPartition, image: ClusterImage) -> PartitionOffset:
+def _to_offset(item: _CommittedPartition) -> PartitionOffset:
     return PartitionOffset(
         partition=item.partition_index,
         offset=item.committed_offset,
         leader_epoch=max(item.committed_leader_epoch, 0),
         metadata=item.committed_metadata or "",
-        is_epoch_zero=item.committed_leader_epoch == 0 and image.feature_level >= KAFKA_ADMIN_FEATURE_LEVEL,
+        is_epoch_zero=item.committed_leader_epoch == 0,
     )
 
 

@@ -21,7 +21,6 @@ from streamkeep_broker.kafka.wire import share_groups as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common.authorization.terms import DESCRIBE, GROUP, READ, TOPIC
 from streamkeep_common.errors import StreamkeepError
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_GROUP_NAME, MAX_TOPIC_NAME
 from streamkeep_proto.v1.groups_pb2 import (
     MemberInfo,
@@ -38,7 +37,6 @@ class ShareGroupHandlers(Handlers):
     @handles(
         wire.SHARE_GROUP_HEARTBEAT,
         access=Access([(READ, GROUP), (DESCRIBE, TOPIC)]),
-        feature_level=SHARE_GROUPS_FEATURE_LEVEL,
     )
     async def share_group_heartbeat(
         self, request: wire.ShareGroupHeartbeatRequest, call: Call
@@ -70,7 +68,6 @@ class ShareGroupHandlers(Handlers):
     @handles(
         wire.SHARE_GROUP_DESCRIBE,
         access=Access([(DESCRIBE, GROUP)], "Omits the topics on which the client lacks `describe`."),
-        feature_level=SHARE_GROUPS_FEATURE_LEVEL,
     )
     async def share_group_describe(
         self, request: wire.ShareGroupDescribeRequest, call: Call

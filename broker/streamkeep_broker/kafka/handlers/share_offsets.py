@@ -21,7 +21,6 @@ from streamkeep_common import methods
 from streamkeep_common.authorization.terms import DELETE, DESCRIBE, GROUP, READ, TOPIC
 from streamkeep_common.errors import StreamkeepError, raise_if_error
 from streamkeep_common.image import TopicImage
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 from streamkeep_common.share_groups import share_queue_name
 from streamkeep_proto.v1.groups_pb2 import (
     CommitOffsetsRequest,
@@ -47,7 +46,6 @@ class ShareOffsetHandlers(Handlers):
     @handles(
         wire.DESCRIBE_SHARE_GROUP_OFFSETS,
         access=Access([(DESCRIBE, GROUP), (DESCRIBE, TOPIC)], "A request for all topics omits the others."),
-        feature_level=SHARE_GROUPS_FEATURE_LEVEL,
     )
     async def describe_offsets(
         self, request: wire.DescribeShareGroupOffsetsRequest, call: Call
@@ -103,7 +101,6 @@ class ShareOffsetHandlers(Handlers):
     @handles(
         wire.ALTER_SHARE_GROUP_OFFSETS,
         access=Access([(READ, GROUP), (READ, TOPIC)]),
-        feature_level=SHARE_GROUPS_FEATURE_LEVEL,
     )
     async def alter_offsets(
         self, request: wire.AlterShareGroupOffsetsRequest, call: Call
@@ -155,7 +152,6 @@ class ShareOffsetHandlers(Handlers):
     @handles(
         wire.DELETE_SHARE_GROUP_OFFSETS,
         access=Access([(DELETE, GROUP), (READ, TOPIC)]),
-        feature_level=SHARE_GROUPS_FEATURE_LEVEL,
     )
     async def delete_offsets(
         self, request: wire.DeleteShareGroupOffsetsRequest, call: Call

@@ -30,7 +30,6 @@ from streamkeep_broker.services.conversions import Conversions
 from streamkeep_common.authorization.quotas import FETCH_BYTES
 from streamkeep_common.authorization.terms import GROUP, READ
 from streamkeep_common.errors import InvalidGroupRequestError
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 
 LEAVE_WAIT_S: Final = 1.0
 """How long the request that closes a session waits for its records to be back in their queues."""
@@ -49,7 +48,7 @@ class ShareRecordHandlers(Handlers):
     def close(self) -> None:
         self._sessions.stop()
 
-    @handles(SHARE_FETCH, access=_ACCESS, quota=FETCH_BYTES, feature_level=SHARE_GROUPS_FEATURE_LEVEL)
+    @handles(SHARE_FETCH, access=_ACCESS, quota=FETCH_BYTES)
     async def share_fetch(self, request: ShareFetchRequest, call: Call) -> ShareFetchResponse:
         try:
             session, acknowledge = self._begin(request, call)
@@ -67,7 +66,7 @@ class ShareRecordHandlers(Handlers):
             acquisition_lock_timeout_ms=self._lock_ms(session), responses=fetch.responses(outcomes)
         )
 
-    @handles(SHARE_ACKNOWLEDGE, access=_ACCESS, feature_level=SHARE_GROUPS_FEATURE_LEVEL)
+    @handles(SHARE_ACKNOWLEDGE, access=_ACCESS)
     async def share_acknowledge(
         self, request: ShareAcknowledgeRequest, call: Call
     ) -> ShareAcknowledgeResponse:

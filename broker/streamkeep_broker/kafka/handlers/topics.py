@@ -87,8 +87,6 @@ class TopicHandlers(Handlers):
     def _new_topic(self, topic: CreatableTopic, call: Call) -> NewTopic | Failure:
         if failure := denial(call, CREATE, topic.name) or invalid_name(topic.name) or _invalid_layout(topic):
             return failure
-        if topic.assignments and (failure := self._forwarder.check_level("a replica assignment")):
-            return failure
         assigned = sorted(topic.assignments, key=lambda each: each.partition_index)
         values = {each.name: each.value for each in topic.configs}  # As in Kafka, the last value counts.
         configs = [IncrementalConfig(name=name, value=value) for name, value in values.items()]
@@ -197,8 +195,6 @@ class TopicHandlers(Handlers):
 
     def _partition_count(self, topic: CreatePartitionsTopic, call: Call) -> PartitionCount | Failure:
         if failure := denial(call, ALTER, topic.name) or impossible_topic(topic.name):
-            return failure
-        if topic.assignments and (failure := self._forwarder.check_level("a replica assignment")):
             return failure
         known = self.broker.image().topic(topic.name)
         if known is not None and topic.count == len(known.partitions):  # Kafka treats this as an error.

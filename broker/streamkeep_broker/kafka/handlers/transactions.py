@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
@@ -32,7 +31,6 @@ from streamkeep_common.errors import (
     UnknownTransactionalIdError,
     raise_if_error,
 )
-from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES, MAX_GROUP_NAME
 from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_proto.v1 import transactions_pb2 as ours
@@ -48,8 +46,6 @@ _STATES: Final = {
 }
 _KAFKA_STATES: Final = frozenset({*_STATES.values(), "Dead", "PrepareEpochFence"})
 _WRITE_ID: Final = (WRITE, TRANSACTIONAL_ID)
-
-_logger = logging.getLogger(__name__)
 
 
 def transaction_error(error: StreamkeepError, *, knows_producer_fenced: bool = False) -> ErrorCode:
@@ -70,7 +66,7 @@ async def init_transactional_producer(
     broker: BrokerServices, transactional_id: str, request: InitProducerIdRequest, call: Call
 ) -> InitProducerIdResponse:
     """Handle an InitProducerId request that has a transactional id."""
-    if refusal := call.check(*_WRITE_ID, transactional_id) or _check_level(broker, call):
+    if refusal := call.check(*_WRITE_ID, transactional_id):
         return InitProducerIdResponse(error_code=refusal)
     is_new = request.producer_id == NO_PRODUCER_ID
     if is_new != (request.producer_epoch == NO_PRODUCER_EPOCH):
@@ -90,20 +86,6 @@ async def init_transactional_producer(
         code = transaction_error(error, knows_producer_fenced=call.version >= 4)
         return InitProducerIdResponse(error_code=code)
     return InitProducerIdResponse(producer_id=issued.producer_id, producer_epoch=issued.epoch)
-
-
-def _check_level(broker: BrokerServices, call: Call) -> ErrorCode:
-    level = broker.image().feature_level
-    if level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
-        return ErrorCode.NONE
-    _logger.warning(
-        "refusing the producer at %s: Kafka's transactions need feature level %d, and the cluster is at "
-        "level %d. Run `streamctl cluster upgrade`",
-        call.info.peer,
-        KAFKA_TRANSACTIONS_FEATURE_LEVEL,
-        level,
-    )
-    return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED  # Clients retry most other errors.
 
 
 class TransactionHandlers(Handlers):

@@ -65,8 +65,7 @@ class UserHandlers(Handlers):
     ) -> wire.AlterUserScramCredentialsResponse:
         forwarder, listed = Forwarder(self.broker), list[_Change]((*request.deletions, *request.upsertions))
         changes, duplicates = distinct((each.name, each) for each in listed)
-        refusal = cluster_denial(call, ALTER) or forwarder.check_level("changing a SCRAM credential")
-        users = refusal or await self._list(call)
+        users = cluster_denial(call, ALTER) or await self._list(call)
         outcomes = await forwarder.call_each(
             methods.ALTER_USER,
             [users] * len(changes)
@@ -89,10 +88,6 @@ class UserHandlers(Handlers):
             listed = await Forwarder(self.broker).call(methods.LIST_USERS, ListUsersRequest(), call.info)
         except StreamkeepError as error:
             return Failure.of_cluster(error)
-        if len(listed.mechanisms) != len(listed.names):
-            return Failure(
-                ErrorCode.UNSUPPORTED_VERSION, "the active coordinator is too old to describe users"
-            )
         return {name: each.iterations for name, each in zip(listed.names, listed.mechanisms, strict=True)}
 
 

@@ -16,7 +16,6 @@ from streamkeep_broker.groups.shares.calls import host_of
 from streamkeep_common import methods
 from streamkeep_common.broker_streams import run_stream
 from streamkeep_common.errors import LeaderNotAvailableError, TimedOutError, UnavailableError
-from streamkeep_common.image.features import SHARE_DELIVERY_FEATURE_LEVEL
 from streamkeep_common.seams.network import ClientStream
 from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks
 from streamkeep_proto.v1.share_groups_pb2 import (
@@ -169,7 +168,7 @@ class ArbiterLinks:
     def find(self, group: str) -> _Link | None:
         """Return the link to the group's arbiter, or None if none is needed or available."""
         image, host = self._broker.image(), 0
-        if image.feature_level >= SHARE_DELIVERY_FEATURE_LEVEL and len(image.brokers) > 1:
+        if len(image.brokers) > 1:
             with suppress(LeaderNotAvailableError):
                 host = host_of(image, group)
         if not host or self._broker.clock.monotonic() < self._retry_s.get(host, -math.inf):

@@ -27,13 +27,11 @@ class Endpoint(NamedTuple):
     """Where and how to open a direct TCP connection to a server.
 
     `address` is its host:port. If `listener_id` is set, the server there must send that id in its greeting.
-    `accepts_headers` is false for an older server that does not understand call headers.
     """
 
     address: str
     listener_id: bytes = b""
     tls: TlsContexts | None = None
-    accepts_headers: bool = True
 
 
 CONNECT_TIMEOUT_S: Final = 1.0
@@ -55,7 +53,7 @@ class TcpClientStream(StreamEnd[R], Generic[Q, R]):
         super().__init__()
         self._endpoint = endpoint
         self._greeting = asyncio.Event()
-        headers = to_pairs(method.headers) if endpoint.accepts_headers else ()
+        headers = to_pairs(method.headers)
         self._opening = "\n".join((method.path, *map(": ".join, headers))).encode()
         self._response_type = method.response_type
         self._on_end = on_end

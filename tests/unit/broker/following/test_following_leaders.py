@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from streamkeep_broker.replication.packing import acks_of
 from streamkeep_common.methods import REPLICATE
 from streamkeep_proto.v1.replication_pb2 import FollowerHello, FollowStart, ReplicateRequest
 from tests.simulator.simulation import Simulation
@@ -123,7 +124,7 @@ async def test_many_partitions_share_a_stream_and_their_acknowledgements_message
     sim.fabric.taps[REPLICATE.path] = tap
     pending = [brokers[1].produce(b"a", partition=number) for number in range(count)]
     await brokers.until(lambda: all(each.is_acknowledged for each in pending))
-    assert sum(len(message.acks) for message in messages) >= count
+    assert sum(len(acks_of(message)) for message in messages) >= count
     assert len(messages) < count // 4
     await brokers.until_equal()
 

@@ -407,19 +407,6 @@ async def test_a_stopping_broker_answers_requests_in_progress_and_starts_no_more
     assert len(Scripted.calls) == 1 and await stuck.is_closed_by_broker()
 
 
-def test_below_feature_level_7_connections_are_closed_until_the_upgrade(caplog, monkeypatch):
-    async def story(world):
-        assert await world.connect().is_closed_by_broker() and await world.connect().is_closed_by_broker()
-        assert caplog.text.count("needs feature level 7, and the cluster is at level 6") == 1
-
-        await world.admin.upgrade_features(7)
-        await world.sleep(1)
-        assert (await world.connect().call(METADATA, ALL_TOPICS)).brokers
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 6)
-    run_kafka_world(story)
-
-
 def test_a_broker_that_has_not_joined_the_cluster_yet_serves_nobody():
     async def story(world):
         world.brokers[1].kill()

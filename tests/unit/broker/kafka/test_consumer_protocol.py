@@ -219,19 +219,6 @@ async def test_a_new_host_moves_partitions_that_a_client_never_took_after_its_re
     assert (await first.send(), await second.send(), second.partitions) == (0, 0, [0, 1])
 
 
-def test_below_feature_level_9_the_next_assignment_waits_for_unsubscribed_partitions(monkeypatch):
-    @simulated
-    async def story(_world, client):
-        first, second = await unsubscribe_before_reporting(client, [])
-        assert (first.partitions, await second.send(), second.partitions) == ([0, 1], 0, [])
-        await asyncio.sleep(20)
-        assert await first.send() == ErrorCode.FENCED_MEMBER_EPOCH
-        assert (await second.send(), second.partitions) == (0, [0, 1])
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 8)
-    story()
-
-
 @simulated
 async def test_an_instance_id_passes_to_a_successor_only_after_its_holder_has_left(_world, client):
     first = await RawConsumer(client, GROUP, "a", instance_id="worker").start()

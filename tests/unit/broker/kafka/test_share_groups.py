@@ -10,9 +10,7 @@ from streamkeep_broker.groups.shares import calls
 from streamkeep_broker.groups.shares.configs import DELIVERY_LIMIT, ISOLATION, OFFSET_RESET, SESSION_TIMEOUT
 from streamkeep_broker.kafka.wire import configs, groups
 from streamkeep_broker.kafka.wire.errors import ErrorCode
-from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
 from streamkeep_common.errors import GroupNotEmptyError, TimedOutError
-from streamkeep_common.image.features import SHARE_GROUPS_FEATURE_LEVEL
 from streamkeep_common.share_groups import share_queue_name
 from tests.support.kafka.group_member import RawConsumer, commit
 from tests.support.kafka.share_admin import RawShareGroup
@@ -226,23 +224,3 @@ async def test_a_config_that_is_invalid_or_not_enforced_changes_nothing(_world, 
             value
         )
     assert (await group.configure(EARLIEST, validate_only=True), await group.configs()) == (0, {})
-
-
-def test_share_groups_wait_for_their_feature_level(monkeypatch):
-    async def offered(group):
-        keys = {
-            each.api_key for each in (await group.client.call(API_VERSIONS, ApiVersionsRequest())).api_keys
-        }
-        return keys & {76, 77, 90, 91, 92}, await group.configure(EARLIEST)
-
-    async def story(world):
-        group = RawShareGroup(world.connect(), "work")
-        assert await offered(group) == (set(), ErrorCode.INVALID_REQUEST)
-        await world.admin.upgrade_features()
-        await world.sleep(1)
-        assert await offered(group) == ({76, 77, 90, 91, 92}, 0)
-
-    monkeypatch.setattr(
-        "streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", SHARE_GROUPS_FEATURE_LEVEL - 1
-    )
-    run_kafka_world(story)

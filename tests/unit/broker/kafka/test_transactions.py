@@ -371,22 +371,10 @@ def test_transactions_are_described_with_the_client_epoch_and_listed_by_state_pr
     run(story)
 
 
-def test_below_feature_level_9_a_transactional_producer_fails_at_once_until_the_upgrade(caplog, monkeypatch):
+def test_clients_learn_the_versions_of_transactions_and_share_groups():
     async def story(world):
-        producer = RawProducer(world, 2)
+        response = await RawProducer(world, 2).client.call(API_VERSIONS, ApiVersionsRequest())
+        features = {each.name: each.max_version_level for each in response.finalized_features}
+        assert features == {"transaction.version": 2, "share.version": 2}
 
-        async def features():
-            response = await producer.client.call(API_VERSIONS, ApiVersionsRequest())
-            return {each.name: each.max_version_level for each in response.finalized_features}
-
-        assert await features() == {}
-        assert await producer.init() == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        assert "need feature level 9, and the cluster is at level 8" in caplog.text
-
-        await world.admin.upgrade_features(9)
-        await world.sleep(1)
-        assert await features() == {"transaction.version": 2}
-        await producer.start()
-
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 8)
     run(story)

@@ -53,9 +53,7 @@ async def test_the_echo_of_an_earlier_probe_confirms_no_later_one():
     assert (earlier.done(), later.done()) == (True, False)
 
 
-async def test_a_follower_that_is_away_or_too_old_cannot_be_probed():
+async def test_a_follower_that_is_away_cannot_be_probed():
     world = leading((1, 2, 3))
-    world.followers[0].answers_probes = False
-    assert world.leadership.probe() is None
     world.leadership.remove_follower(world.followers[0])
     assert world.leadership.probe() is None

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, cast
 
 from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.replication.packing import Push, pushes_of
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pushing.replicate import ReplicateService
@@ -27,7 +28,6 @@ from streamkeep_proto.v1.replication_pb2 import (
     FollowerHello,
     FollowStart,
     FollowStop,
-    ReplicaPush,
     ReplicateRequest,
     ReplicateResponse,
 )
@@ -165,7 +165,7 @@ class FollowerClient:
     def __init__(self, stream: ClientStream[ReplicateRequest, ReplicateResponse]) -> None:
         self.stream = stream
         self.responses: list[ReplicateResponse] = []
-        self.pushes: list[ReplicaPush] = []
+        self.pushes: list[Push] = []
         self.closing: Closing | None = None
 
     async def send(self, request: ReplicateRequest) -> None:
@@ -205,7 +205,7 @@ class FollowerClient:
         response = await self.stream.receive()
         if response is not None:
             self.responses.append(response)
-            self.pushes.extend(response.pushes)
+            self.pushes.extend(pushes_of(response))
             if response.HasField("closing"):
                 self.closing = response.closing
         return response
@@ -234,11 +234,11 @@ class FollowerClient:
     def frames(self, subscription: int = 1) -> bytes:
         return b"".join(push.frames for push in self.of(subscription))
 
-    def of(self, subscription: int) -> Sequence[ReplicaPush]:
+    def of(self, subscription: int) -> Sequence[Push]:
         return [push for push in self.pushes if push.subscription == subscription]
 
     def _ends(self, subscription: int) -> list[FollowEnd]:
-        return [push.end for push in self.of(subscription) if push.HasField("end")]
+        return [push.end for push in self.of(subscription) if push.end is not None]
 
     async def keep_beating(self, clock_sleep: Callable[[float], Coroutine[Any, Any, None]]) -> None:
         """Heartbeats, until it is cancelled."""

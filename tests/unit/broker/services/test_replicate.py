@@ -74,7 +74,7 @@ async def test_news_of_many_partitions_shares_a_response(world: Pushing) -> None
     for number in range(50):
         world.append(b"a", partition=number)
     await follower.until(lambda: all(follower.next_offset(number + 1) for number in range(50)))
-    assert len([response for response in follower.responses if response.pushes]) <= 52
+    assert len([response for response in follower.responses if response.packed_pushes]) <= 52
 
 
 @simulated

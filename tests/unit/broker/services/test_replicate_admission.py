@@ -119,5 +119,5 @@ async def test_a_follower_of_many_partitions_is_answered_before_all_are_started(
     ]
     await follower.send(ReplicateRequest(start=starts))
     await follower.until(lambda: len(follower.pushes) == len(starts))
-    assert not any(push.HasField("end") for push in follower.pushes)
-    assert max(len(response.pushes) for response in follower.responses) < len(starts)
+    assert all(push.end is None for push in follower.pushes)
+    assert max(len(response.packed_frames) for response in follower.responses) < len(starts)
