@@ -119,7 +119,7 @@ test-django: setup ## Test the backend for django.tasks on a Python that Django 
 	tests/connectors/servers.sh postgresql
 	tests/support/django.sh
 	.servers/django/bin/pytest -n 2 --dist worksteal -q tests/connectors/test_django.py tests/integration/frameworks/test_django_tasks.py \
-		tests/integration/frameworks/test_frozen_clocks.py tests/connectors/test_django_results.py
+		tests/integration/frameworks/test_frozen_clocks.py tests/connectors/test_django_results.py tests/connectors/test_django_outbox.py
 
 test-bucket: setup ## Check the bucket contract on MinIO; needs micromamba
 	tests/connectors/servers.sh

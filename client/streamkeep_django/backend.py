@@ -10,10 +10,10 @@ from datetime import datetime
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
-from django.apps import apps
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
+from django.db import transaction
 from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
@@ -26,18 +26,24 @@ from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.platforms import at_fork
 from streamkeep_common.queues import DEFAULT_MAX_FAILURES
-from streamkeep_django.checks import check_options
+from streamkeep_django.checks import check_options, check_outbox, require_outbox
+from streamkeep_django.database import (
+    RESULTS_APP,
+    has_database,
+    is_in_transaction,
+    refuse_other_transactions,
+    stores_results,
+    task_database,
+)
 from streamkeep_django.project_sentry import project_sentry
 from streamkeep_django.schedules import declared_schedules
 from streamkeep_django.times import aware
 
 if TYPE_CHECKING:
-    from streamkeep_django.results.sender import Sender
+    from streamkeep_django.sender import Sender
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
-RESULTS_APP = "streamkeep_django.results"
-"""Its modules are imported only where it is installed, because Django refuses its model otherwise."""
 
 _producers: dict[str, Producer] = {}
 """By the backend's alias. Django creates a backend for each thread, but a process needs only one producer."""
@@ -55,7 +61,7 @@ class Options:
     producer: Mapping[str, Any] = field(default_factory=dict)
     worker: Mapping[str, Any] = field(default_factory=dict)
     schedules: Mapping[str, Mapping[str, Any]] | None = None
-    outbox: bool = False
+    outbox: bool = field(default_factory=has_database)
 
 
 def _options_of(alias: str, given: Mapping[str, Any]) -> Options:
@@ -67,8 +73,6 @@ def _options_of(alias: str, given: Mapping[str, Any]) -> Options:
         raise ImproperlyConfigured(f"{invalid}: {error}") from None
     if not isinstance(options.outbox, bool):
         raise ImproperlyConfigured(f"{invalid}: outbox must be True or False, not {options.outbox!r}")
-    if options.outbox and apps.apps_ready and not stores_results():
-        raise ImproperlyConfigured(f"{invalid}: the outbox needs {RESULTS_APP!r} in INSTALLED_APPS")
     return options
 
 
@@ -95,6 +99,7 @@ class TaskBackend(BaseTaskBackend):
         """Django's system checks call this."""
         return [
             *super().check(**kwargs),
+            *(check_outbox(self.alias) if self.has_outbox else ()),
             *check_options(self.alias, self._options.schedules, self._options.worker),
         ]
 
@@ -103,25 +108,29 @@ class TaskBackend(BaseTaskBackend):
         return self._options.prefix + queue_name
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
-        """Return once the task is stored. Raises what `Producer.send_and_wait` does.
+        """Store the task in the caller's transaction, if any. It is sent in the background once that commits.
 
-        With stored results, a task that is enqueued in a transaction is sent when that commits. With the
-        outbox, it is sent in the background, and the cluster's errors only delay it.
+        Raises TransactionManagementError in a transaction of another database. Without the outbox, this
+        call or the commit sends the task, and raises what `Producer.send_and_wait` does.
         """
         self.validate_task(task)
         result = self.result(task, Call(uuid.uuid4().hex, task.module_path, list(args), dict(kwargs)))
-        value = Call(result.id, task.module_path, result.args, result.kwargs).encode()
+        call = Call(result.id, task.module_path, result.args, result.kwargs)
+        refuse_other_transactions()
         if self.has_outbox:
-            _require_results("an outbox")
-            from streamkeep_django.results import outbox
-
-            outbox.enqueue(result, self.outbox_sender())
-        elif stores_results():
-            from streamkeep_django.results import store
-
-            store.enqueue(result, partial(self._send, task.queue_name, value, task.run_after))
+            require_outbox(self.alias)
+            with transaction.atomic(using=task_database()):
+                self._add_to_outbox(task.queue_name, call, task.run_after)
+                if stores_results():
+                    _store().add(result)
         else:
-            self._send(task.queue_name, value, task.run_after)
+            send = partial(self._send, task.queue_name, call.encode(), task.run_after)
+            if stores_results():
+                _store().enqueue(result, send)
+            elif is_in_transaction(task_database()):
+                transaction.on_commit(send, using=task_database())
+            else:
+                send()
         task_enqueued.send(type(self), task_result=result)
         return result
 
@@ -147,14 +156,22 @@ class TaskBackend(BaseTaskBackend):
         Raises TaskResultDoesNotExist, and what `enqueue` does.
         """
         _require_results("running tasks again")
-        from streamkeep_django.results import outbox, store
+        from streamkeep_django.results import store
 
         if (row := store.find(str(result_id))) is None or row.backend != self.alias:
             raise TaskResultDoesNotExist(result_id)
-        if self.has_outbox:
-            return outbox.enqueue_again(row, self.outbox_sender())
-        value = Call(row.id, row.task, row.args, row.kwargs).encode()
-        return store.enqueue_again(row.id, partial(self._send, row.queue_name, value, row.run_after))
+        call = Call(row.id, row.task, row.args, row.kwargs)
+        refuse_other_transactions()
+        if not self.has_outbox:
+            return store.enqueue_again(
+                row.id, partial(self._send, row.queue_name, call.encode(), row.run_after)
+            )
+        with transaction.atomic(using=task_database()):
+            # Writing first takes the lock, for which SQLite does not wait in a transaction that has read.
+            store.rows().filter(id=row.id).update(backend=row.backend)
+            if is_revived := store.revive(row.id):
+                self._add_to_outbox(row.queue_name, call, row.run_after)
+        return is_revived
 
     def result(self, task: Task, call: Call) -> TaskResult:
         """Return the result of a call that has just been enqueued. Django checks the arguments here."""
@@ -195,11 +212,20 @@ class TaskBackend(BaseTaskBackend):
 
     def outbox_sender(self) -> Sender:
         """Return this process's sender of the backend's outbox."""
-        from streamkeep_django.results.sender import Sender
+        from streamkeep_django.sender import Sender
 
         if (sender := _senders.get(self.alias)) is None:
-            sender = _senders.setdefault(self.alias, Sender(self.alias, self.topic, self._new_producer()))
+            sender = Sender(
+                self.alias, self.topic, self._new_producer(), _store() if stores_results() else None
+            )
+            sender = _senders.setdefault(self.alias, sender)  # Another thread may have been quicker.
         return sender
+
+    def _add_to_outbox(self, queue_name: str, call: Call, run_after: datetime | None) -> None:
+        from streamkeep_django import outbox
+
+        outbox.add(self.alias, queue_name, call, run_after)
+        transaction.on_commit(partial(self.outbox_sender().wake, queue_name), using=task_database())
 
     def _send(self, queue_name: str, value: bytes, run_after: datetime | None) -> None:
         self._producer().send_and_wait(self.topic(queue_name), value, due=aware(run_after))
@@ -229,8 +255,11 @@ def _with_own_interceptors(interceptors: list[JobInterceptor], *, gives_up: bool
     return interceptors
 
 
-def stores_results() -> bool:
-    return bool(apps.apps_ready and apps.is_installed(RESULTS_APP))
+def _store() -> Any:
+    """Return the module that keeps the results, which can be imported only where they are installed."""
+    from streamkeep_django.results import store
+
+    return store
 
 
 def _require_results(purpose: str) -> None:

@@ -1,6 +1,7 @@
-"""Django's system check for settings with which no worker would start, or a schedule would never succeed.
+"""Django's system check for settings with which no task can be enqueued, no worker would start, or a schedule
+would never succeed.
 
-Its messages are warnings, because an error would also stop `migrate` and the development server.
+Only the first kind is an error, because an error also stops `migrate` and the development server.
 """
 
 from __future__ import annotations
@@ -9,15 +10,39 @@ import inspect
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 
 from streamkeep.blocking import QueueConsumer
+from streamkeep_django.database import APP, is_configured, task_database
 from streamkeep_django.schedules import checked_entry, entries_of, setting_name
 
+_NO_OUTBOX = "streamkeep.E001"
 _BAD_SCHEDULE = "streamkeep.W001"
 _BAD_OPTIONS = "streamkeep.W002"
 _NO_WORKER = "No worker of this backend starts until that is corrected."
+
+
+def require_outbox(alias: str) -> None:
+    """Raise ImproperlyConfigured unless the outbox has its application and a database."""
+    if not apps.is_installed(APP):
+        raise ImproperlyConfigured(
+            f"the outbox of TASKS[{alias!r}] needs {APP!r} in INSTALLED_APPS; "
+            "add it, and run `manage.py migrate`"
+        )
+    if not is_configured(database := task_database()):
+        raise ImproperlyConfigured(
+            f"the outbox of TASKS[{alias!r}] needs a database, but DATABASES[{database!r}] has no ENGINE; "
+            f"set one, or route the labels {APP!r} and 'streamkeep_results' to another database"
+        )
+
+
+def check_outbox(alias: str) -> Iterator[checks.Error]:
+    try:
+        require_outbox(alias)
+    except ImproperlyConfigured as error:
+        yield checks.Error(str(error), id=_NO_OUTBOX)
 
 
 def check_options(alias: str, schedules: object, worker: Mapping[str, Any]) -> Iterator[checks.Warning]:

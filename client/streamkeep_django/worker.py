@@ -31,7 +31,8 @@ from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Job, Postpone, Reject, Retry
 from streamkeep.queues.results import find_unrun
 from streamkeep_common.client_log import get_logger
-from streamkeep_django.backend import TaskBackend, stores_results
+from streamkeep_django.backend import TaskBackend
+from streamkeep_django.database import stores_results
 from streamkeep_django.schedules import with_tick_of
 from streamkeep_django.signals import announce
 from streamkeep_django.task_log import run_logged

@@ -5,7 +5,7 @@ import os
 TASKS = {
     "default": {
         "BACKEND": "streamkeep_django.TaskBackend",
-        "OPTIONS": {"bootstrap": os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101"), "outbox": True},
+        "OPTIONS": {"bootstrap": os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101")},
     }
 }
 

@@ -12,7 +12,7 @@ from examples.django_shop.tasks import bill
 def place_order(_request: HttpRequest, cents: int) -> JsonResponse:
     with transaction.atomic():
         order = Order.objects.create(cents=cents)
-        bill.enqueue(order.id)  # The outbox commits the task with the order.
+        bill.enqueue(order.id)
     return JsonResponse({"order": order.id}, status=202)
 
 

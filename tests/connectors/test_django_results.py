@@ -104,7 +104,7 @@ def test_a_task_that_exceeds_its_time_limit_fails_with_a_timeout(project, name, 
 COMMIT = """
 import os, signal
 from django.db import transaction
-from streamkeep_django.results import outbox, sender
+from streamkeep_django import outbox, sender
 die = lambda *_: os.kill(os.getpid(), signal.SIGKILL)
 {before}
 with transaction.atomic():
@@ -126,7 +126,6 @@ def test_the_outbox_runs_each_committed_task_once_whatever_happens_to_its_proces
 
     if database == "sqlite":
         del project.settings["DATABASE"]
-    project.settings["OPTIONS"]["outbox"] = True
     project.manage("migrate")
     killed = {"status": -signal.SIGKILL}
     commit(

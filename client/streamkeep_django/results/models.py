@@ -128,30 +128,3 @@ class StoredResult(models.Model):
             "traceback": "".join(format_exception(error))[-MAX_TRACEBACK_CHARACTERS:],
         }
         self.errors = [*self.errors, fields][-ATTEMPTS_KEPT:]
-
-
-class OutboxEntry(models.Model):
-    """A committed task whose job the cluster has not confirmed yet. `outbox.py` reads and saves it.
-
-    It has no foreign key, with which deleting a result would need this table even without the option.
-    """
-
-    id = models.BigAutoField(primary_key=True)
-    result_id = models.CharField(max_length=MAX_ID_CHARACTERS, db_index=True)
-    backend = models.CharField(max_length=255)
-    queue_name = models.CharField(max_length=255)
-    call = models.TextField()
-    """The job's value, which is ASCII."""
-    run_after = models.DateTimeField(null=True)
-    available_at = models.DateTimeField(db_index=True)
-    """When a sender may claim it, by the database's clock. A claim and a refusal both put this off."""
-    claim = models.CharField(max_length=32, default="")
-    refusals = models.PositiveIntegerField(default=0)
-    refusal = models.TextField(default="")
-    """The last reason why the job could not be stored."""
-
-    class Meta:
-        default_permissions = ()
-
-    def __str__(self) -> str:
-        return f"the job of {self.result_id}"

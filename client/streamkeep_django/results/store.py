@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
-from datetime import datetime
 from functools import partial
 
-from django.conf import settings
 from django.core.exceptions import SuspiciousOperation
-from django.db import DatabaseError, router, transaction
+from django.db import DatabaseError, transaction
 from django.db.models import QuerySet
 from django.tasks import Task, TaskResult, TaskResultStatus
 from django.tasks.base import TaskError
@@ -18,34 +16,40 @@ from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from streamkeep_common.client_log import get_logger
+from streamkeep_django.database import task_database
 from streamkeep_django.results.models import MAX_ID_CHARACTERS, StoredResult
+from streamkeep_django.times import storable
 
 _logger = get_logger("streamkeep.django")
 
 
 def rows() -> QuerySet:
     """Return all rows, on the database for writes, because a replica's status may be out of date."""
-    return StoredResult.objects.using(router.db_for_write(StoredResult))
+    return StoredResult.objects.using(task_database())
 
 
 def is_storable(result_id: str) -> bool:
     return 0 < len(result_id) <= MAX_ID_CHARACTERS and result_id.isprintable()
 
 
-def find(result_id: str) -> StoredResult | None:
-    row: StoredResult | None = rows().filter(id=result_id).first() if is_storable(result_id) else None
+def find(result_id: str, *, locks: bool = False) -> StoredResult | None:
+    among = rows().select_for_update() if locks else rows()
+    row: StoredResult | None = among.filter(id=result_id).first() if is_storable(result_id) else None
     return row
 
 
 def change(result_id: str, apply: Callable[[StoredResult], None]) -> StoredResult | None:
     """Apply a change to the row, again if another was quicker. Return the row, or None if there is none."""
-    while (row := find(result_id)) is not None:
+    locks = False
+    while (row := find(result_id, locks=locks)) is not None:
         before = dict(vars(row))
         apply(row)
         changed = {name: value for name, value in vars(row).items() if value is not before[name]}
         unchanged_since = rows().filter(id=row.id, version=row.version)
         if not changed or unchanged_since.update(**changed, version=row.version + 1):
             return row
+        # Under MySQL's REPEATABLE READ, only a read that locks sees more than the transaction's first did.
+        locks = not transaction.get_autocommit(using=rows().db)
     return None
 
 
@@ -57,17 +61,32 @@ def fields_of(result: TaskResult) -> dict[str, object]:
         "task": result.task.module_path,
         "args": result.args,
         "kwargs": result.kwargs,
-        "run_after": _storable_time(result.task.run_after),
+        "run_after": storable(result.task.run_after),
         "enqueued_at": result.enqueued_at,
     }
 
 
+def add(result: TaskResult) -> None:
+    rows().create(id=result.id, **fields_of(result))
+
+
+def mark_sent(result_ids: Collection[str]) -> None:
+    rows().filter(id__in=result_ids).update(is_sent=True)
+
+
+def settle_cancelled(result_ids: Collection[str]) -> set[str]:
+    """Return which of these tasks are cancelled, and let their rows expire, since they will get no job."""
+    cancelled = set(rows().filter(id__in=result_ids, is_cancelled=True).values_list("id", flat=True))
+    rows().filter(id__in=cancelled).update(settled_at=timezone.now())
+    return cancelled
+
+
 def enqueue(result: TaskResult, send: Callable[[], object]) -> None:
-    """Insert the task's row, and `send` its job once that is committed.
+    """Insert the task's row, and `send` its job once that is committed, for a backend without an outbox.
 
     So no worker is faster than the caller's transaction, and a rollback leaves neither a row nor a job.
     """
-    rows().create(id=result.id, **fields_of(result))
+    add(result)
     transaction.on_commit(partial(_send, result.id, send, StoredResult.fail_unsent), using=rows().db)
 
 
@@ -91,7 +110,7 @@ def _send(result_id: str, send: Callable[[], object], fail: Callable[..., None])
         change(result_id, partial(fail, error=error, now=timezone.now()))
         raise
     try:
-        rows().filter(id=result_id).update(is_sent=True)
+        mark_sent([result_id])
     except DatabaseError:  # Raising it would make the caller enqueue the task again.
         _logger.exception(
             "the task with the id %s was sent and will run, but its row does not say so", result_id
@@ -133,11 +152,3 @@ def result_of(row: StoredResult, task: Task) -> TaskResult:
     )
     object.__setattr__(result, "_return_value", row.return_value)  # Django offers no other way.
     return result
-
-
-def _storable_time(moment: datetime | None) -> datetime | None:
-    """Without USE_TZ, some databases refuse a time with a zone."""
-    if moment is None or settings.USE_TZ or timezone.is_naive(moment):
-        return moment
-    naive: datetime = timezone.make_naive(moment, timezone.get_default_timezone())
-    return naive

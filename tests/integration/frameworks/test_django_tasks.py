@@ -208,7 +208,7 @@ for attempt in (*lacking, lambda: echo.enqueue({1}), late.enqueue):
     ("flags", "settings", "words"),
     [
         (["--queue", "mails"], {}, "has no queue 'mails'; it has default, mail"),
-        ([], {"OPTIONS": {"bootstrap": "x:1", "outbox": True}}, "needs 'streamkeep_django.results'"),
+        ([], {"OPTIONS": {"bootstrap": "x:1", "outbox": True}}, "needs a database"),
         ([], {"BACKEND": IMMEDIATE}, "must be 'streamkeep_django.TaskBackend'"),
         ([], {"OPTIONS": {"bootstrap": "x:1", "prefixes": ""}}, "OPTIONS'] is invalid"),
     ],

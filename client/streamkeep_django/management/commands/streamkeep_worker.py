@@ -17,7 +17,8 @@ from streamkeep.blocking.queue_consumer import run_jointly
 from streamkeep.queues.options import RunOptions
 from streamkeep_common.log_text import EscapingFormatter
 from streamkeep_django import task_log
-from streamkeep_django.backend import TaskBackend, stores_results
+from streamkeep_django.backend import TaskBackend
+from streamkeep_django.database import stores_results, task_database
 from streamkeep_django.worker import TaskHandler, like_a_request, load_modules, load_tasks
 
 _LEVEL_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEBUG)
@@ -59,7 +60,7 @@ class Command(BaseCommand):
         queue_names = [queue] if isinstance(queue, str) else list(dict.fromkeys(queue or ["default"]))
         chosen = _backend(backend, queue_names)
         _show_log(_LEVEL_BY_VERBOSITY[verbosity], log_tasks=log_tasks)
-        if stores_results():
+        if chosen.has_outbox or stores_results():
             _check_tables(chosen)
         tasks = load_tasks()
         if verbosity:
@@ -92,7 +93,7 @@ def _work(backend: TaskBackend, queue_names: list[str], options: RunOptions, *, 
 def _has_unsent_tasks(backend: TaskBackend, queue_names: list[str]) -> bool:
     if not backend.has_outbox:
         return False
-    from streamkeep_django.results import outbox
+    from streamkeep_django import outbox
 
     try:
         return outbox.has_pending(backend.alias, queue_names)
@@ -113,18 +114,20 @@ def _backend(alias: str, queue_names: list[str]) -> TaskBackend:
 
 def _check_tables(backend: TaskBackend) -> None:
     """Without the tables, no task would ever run."""
-    from streamkeep_django.results.outbox import entries
-    from streamkeep_django.results.store import rows
+    from streamkeep_django.models import entries
 
     try:
-        rows().exists()
         if backend.has_outbox:
             entries().exists()
+        if stores_results():
+            from streamkeep_django.results.store import rows
+
+            rows().exists()
     except DatabaseError as error:
         raise CommandError(
-            f"cannot read the table of results: {error}\nCheck the database, and run `manage.py migrate`."
+            f"cannot read the tables of tasks: {error}\nCheck the database, and run `manage.py migrate`."
         ) from error
-    if not (connection := connections[rows().db]).in_atomic_block:
+    if not (connection := connections[task_database()]).in_atomic_block:
         connection.close()
 
 

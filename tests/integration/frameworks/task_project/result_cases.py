@@ -9,13 +9,13 @@ from io import StringIO
 from unittest import mock
 
 import pytest
+from django.conf import settings
 from django.contrib.auth.models import Permission, User
 from django.core.management import CommandError, call_command
-from django.db import InternalError, OperationalError, ProgrammingError, connection, transaction
+from django.db import InternalError, OperationalError, ProgrammingError, transaction
 from django.tasks import default_task_backend as backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import TransactionTestCase
-from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 from task_project.result_urls import drop_connection, return_set
 from task_project.tasks import echo, refuse, succeed_at
@@ -48,6 +48,9 @@ class Results(TransactionTestCase):
     """Each test delivers the jobs itself, and so decides how often and when."""
 
     def setUp(self):
+        given = settings.TASKS["default"]
+        options = given["OPTIONS"] | {"outbox": False}
+        self.enterContext(self.settings(TASKS={"default": given | {"OPTIONS": options}}))
         self.send = self.enterContext(mock.patch.object(Producer, "send_and_wait"))
         self.handle = TaskHandler()
 
@@ -119,6 +122,17 @@ class Results(TransactionTestCase):
 
         assert not store.change(result.id, cancel).is_cancelled
         assert outcome(result) == ("SUCCESSFUL", 1, [])
+
+    def test_a_change_ends_although_its_transaction_keeps_reading_an_old_snapshot(self):
+        """As under MySQL's REPEATABLE READ, where only a read that locks sees the latest version."""
+        result, find = echo.enqueue(), store.find
+        snapshots = [find(result.id) for _ in range(5)]
+        self.deliver()
+        stale = mock.patch.object(
+            store, "find", lambda key, *, locks: find(key) if locks else snapshots.pop()
+        )
+        with stale, transaction.atomic():
+            assert not backend.cancel(result.id)
 
     def test_a_cancelled_task_never_runs_and_expires_only_once_its_job_is_gone(self):
         waiting, result = echo.enqueue(), refuse.enqueue()
@@ -211,15 +225,6 @@ class Results(TransactionTestCase):
         self.deliver()
         assert outcome(failed) == ("SUCCESSFUL", 2, [Reject, UnavailableError])
         assert failed.return_value == [[7], {}]
-
-    def test_without_the_option_the_table_of_the_outbox_is_not_touched(self):
-        self.client.force_login(User.objects.create(username="root", is_staff=True, is_superuser=True))
-        with CaptureQueriesContext(connection) as queries:
-            result = echo.enqueue()
-            self.deliver()
-            self.client.get(f"{PAGE}{result.id}/change/")
-            assert not expire("--days=0")
-        assert queries and not [each for each in queries if "outbox" in each["sql"]]
 
     def test_the_migrations_are_complete(self):
         call_command("makemigrations", "--check", stdout=(said := StringIO()))

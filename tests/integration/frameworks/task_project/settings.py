@@ -1,10 +1,11 @@
-"""A project without a database. BACKEND, OPTIONS and USE_TZ come from the environment, as JSON."""
+"""A project without stored results, and by default without a database. PROJECT changes it, as JSON."""
 
 import json
 import os
 
 given = json.loads(os.environ["PROJECT"])
-INSTALLED_APPS = ["streamkeep_django", "task_project"]
+INSTALLED_APPS = given.get("INSTALLED_APPS", ["streamkeep_django", "task_project"])
+DATABASES, DATABASE_ROUTERS = given.get("DATABASES", {}), given.get("DATABASE_ROUTERS", [])
 TIME_ZONE, USE_TZ = "Asia/Tokyo", given.get("USE_TZ", True)
 TASKS = {
     "default": {
@@ -18,3 +19,6 @@ if given.get("SENTRY"):
     import sentry_worker
 
     sentry_worker.set_up_sentry(given.get("SENTRY_EVENT_LEVEL"))
+
+if given.get("IMPORTS_TASKS"):  # Importing it registers Django's check of the backends.
+    import django.tasks  # noqa: F401

@@ -10,7 +10,8 @@ from django.db.models import Exists, OuterRef, Q, QuerySet
 from django.tasks import TaskResultStatus
 from django.utils import timezone
 
-from streamkeep_django.results import outbox, store
+from streamkeep_django.models import entries
+from streamkeep_django.results import store
 from streamkeep_django.results.errors import TaskNotSentError
 
 ROWS_AT_A_TIME = 500
@@ -63,6 +64,4 @@ class Command(BaseCommand):
 
 def _outside_outbox() -> QuerySet:
     """Return the rows that expiry may touch. A task in the outbox will still be sent, however old it is."""
-    if not outbox.is_used():
-        return store.rows()
-    return store.rows().filter(~Exists(outbox.entries().filter(result_id=OuterRef("id"))))
+    return store.rows().filter(~Exists(entries().filter(result_id=OuterRef("id"))))

@@ -10,15 +10,18 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from math import inf
+from typing import Protocol
 
-from django.db import connections
+from django.db import Error, connections, transaction
 
 from streamkeep.blocking import Delivery, Producer
 from streamkeep.errors import ClosedError, DeliveryTimeoutError, StreamkeepError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.real.clock import RealClock
-from streamkeep_django.results import outbox
-from streamkeep_django.results.models import OutboxEntry
+from streamkeep_django import outbox
+from streamkeep_django.database import task_database
+from streamkeep_django.models import OutboxEntry
+from streamkeep_django.project_sentry import stop_tracing_this_thread
 from streamkeep_django.times import aware
 
 POLL_S = 1.0
@@ -32,13 +35,26 @@ _clock = RealClock()
 _logger = get_logger("streamkeep.django")
 
 
+class Results(Protocol):
+    """What a sender asks of the stored results."""
+
+    def mark_sent(self, result_ids: Collection[str]) -> None: ...
+
+    def settle_cancelled(self, result_ids: Collection[str]) -> set[str]: ...
+
+
 class Sender:
     """Sends the entries of one backend. It owns `producer`. `topic_of` gives a queue name's topic."""
 
-    def __init__(self, backend: str, topic_of: Callable[[str], str], producer: Producer) -> None:
+    def __init__(
+        self, backend: str, topic_of: Callable[[str], str], producer: Producer, results: Results | None
+    ) -> None:
         self._backend = backend
         self._topic_of = topic_of
         self._producer = producer
+        self._results = results
+        self._stored: list[OutboxEntry] = []
+        """Entries whose jobs the cluster has. They stay here until the database has deleted them."""
         self._changed = threading.Condition()
         """Guards the next four attributes."""
         self._woken: set[str] = set()
@@ -50,7 +66,7 @@ class Sender:
 
     def wake(self, queue_name: str) -> None:
         """Have a committed entry sent. This does not wait for the cluster, except in a test's transaction."""
-        if connections[outbox.entries().db].in_atomic_block:
+        if connections[task_database()].in_atomic_block:
             # A TestCase only pretends to commit, so no other thread would ever see the entry.
             while self._send_some(queue_name):
                 pass
@@ -77,7 +93,8 @@ class Sender:
             self._changed.notify()
         if self._thread is not None:
             self._thread.join(CLOSE_S)
-        self._producer.close(timeout_ms=0)  # The thread's waits then fail, and it releases its claim.
+        with suppress(StreamkeepError):  # What was not delivered is still in the outbox.
+            self._producer.close(timeout_ms=0)  # The thread's waits then fail, and it releases its claim.
         if self._thread is not None:
             self._thread.join(CLOSE_S)
 
@@ -93,6 +110,7 @@ class Sender:
     def _run(self) -> None:
         backlog: set[str] = set()
         failed: set[str] = set()
+        stop_tracing_this_thread()
         try:
             while queue_names := self._next_round(backlog, failed):
                 backlog, failed = set(), set()
@@ -105,6 +123,7 @@ class Sender:
                         self._report_delay(name, error)
                 if failed or not (backlog or self._polled):
                     connections.close_all()  # Only this thread's, which may be broken or long unused.
+                _return_pooled_connection()
         finally:
             connections.close_all()
 
@@ -122,21 +141,33 @@ class Sender:
 
     def _send_some(self, queue_name: str) -> bool:
         """Send the next entries of a queue name, and return whether more may be waiting."""
+        self._remove_stored()
         if not (ids := outbox.available(self._backend, queue_name)):
             return False
         topic = self._topic_of(queue_name)
+        _return_pooled_connection()
         self._producer.start()
         self._producer.partitions_for(topic)  # Its first call can take long, so it precedes the claim.
         claim, self._renewed_s = outbox.Claim(ids), _clock.monotonic()
         try:
-            self._deliver(claim, topic, [each for each in claim.entries if not each.refusals])
+            wanted = self._without_cancelled(claim.entries)
+            self._deliver(claim, topic, [each for each in wanted if not each.refusals])
             # A topic refuses a whole batch, so each of these must be judged alone.
-            for each in [each for each in claim.entries if each.refusals]:
+            for each in [each for each in wanted if each.refusals]:
                 self._deliver(claim, topic, [each])
         except BaseException:
+            self._remove_stored()  # Otherwise another sender would repeat them at once.
             claim.release()
             raise
         return len(ids) == outbox.ENTRIES_AT_A_TIME
+
+    def _without_cancelled(self, entries: list[OutboxEntry]) -> list[OutboxEntry]:
+        if self._results is None:
+            return entries
+        cancelled = self._results.settle_cancelled([each.result_id for each in entries])
+        if cancelled:
+            outbox.remove([each for each in entries if each.result_id in cancelled])
+        return [each for each in entries if each.result_id not in cancelled]
 
     def _deliver(self, claim: outbox.Claim, topic: str, entries: Sequence[OutboxEntry]) -> None:
         """Send the entries and store their outcomes. Raises if an outage has left any without one."""
@@ -148,23 +179,30 @@ class Sender:
                 deliveries.append(
                     (each, self._producer.send(topic, each.call.encode(), due=aware(each.run_after)))
                 )
-            except (StreamkeepError, ValueError) as error:
+            except Exception as error:  # An interceptor may raise anything.
                 failures.append((each, error))
                 if _is_outage(error):
                     break
-        sent = []
         for each, delivery in deliveries:
             if (failure := self._outcome_of(delivery, claim)) is None:
-                sent.append(each)
+                self._stored.append(each)
             else:
                 failures.append((each, failure))
-        if sent:
-            claim.confirm(sent)
+        self._remove_stored()
         for each, reason in sorted(failures, key=lambda failed: _is_outage(failed[1])):
             if _is_outage(reason):
                 raise reason
             claim.refuse(each, reason)
             self._report_refusal(each, reason)
+
+    def _remove_stored(self) -> None:
+        if not self._stored:
+            return
+        with transaction.atomic(using=task_database()):
+            outbox.remove(self._stored)
+            if self._results is not None:
+                self._results.mark_sent([each.result_id for each in self._stored])
+        self._stored = []
 
     def _outcome_of(self, delivery: Delivery, claim: outbox.Claim) -> StreamkeepError | None:
         while not delivery.done():
@@ -174,9 +212,15 @@ class Sender:
         return delivery.exception()
 
     def _keep(self, claim: outbox.Claim) -> None:
+        """Prepare for a wait. It must go on if the database fails, because the jobs may be stored anyway."""
         if (now_s := _clock.monotonic()) - self._renewed_s >= RENEW_S:
-            claim.renew()
             self._renewed_s = now_s
+            try:
+                claim.renew()
+            except Error as error:
+                if self._may_warn("renewal"):
+                    _logger.warning("cannot renew a claim in the outbox, so tasks may run twice: %s", error)
+        _return_pooled_connection()
 
     def _report_delay(self, queue_name: str, error: Exception) -> None:
         if self._is_closing:
@@ -189,7 +233,7 @@ class Sender:
         if self._may_warn(f"refusal {entry.queue_name}"):
             message = (
                 "the task with the id %s of '%s' is refused, and stays in the outbox until the cause is "
-                "mended or it is cancelled: %s"
+                "mended: %s"
             )
             _logger.error(message, entry.result_id, entry.queue_name, error)
 
@@ -198,6 +242,13 @@ class Sender:
             return False
         self._warned_s[subject] = now_s
         return True
+
+
+def _return_pooled_connection() -> None:
+    """Leave it to the tasks and requests while the sender waits. A pool has only four by default."""
+    connection = connections[task_database()]
+    if connection.settings_dict["OPTIONS"].get("pool") and not connection.in_atomic_block:
+        connection.close()
 
 
 def _is_outage(error: Exception) -> bool:
