@@ -33,7 +33,7 @@ _reported_queues: set[str] = set()
 
 
 class SentryWorker(JobInterceptor):
-    """Gives each job a scope of its own, and sends one event when a job becomes a dead letter."""
+    """Gives each job a scope and a trace of its own, and sends one event when a job becomes a dead letter."""
 
     def name_of(self, job: AnyJob | JobCopy[Any, Any], queue: str) -> str:  # noqa: ARG002
         """Return the name under which Sentry shows the job's events. A subclass may override this."""
@@ -80,6 +80,8 @@ class SentryWorker(JobInterceptor):
     @contextmanager
     def _scope(self, job: AnyJob | JobCopy[Any, Any], queue: str) -> Iterator[None]:
         with sentry_sdk.isolation_scope() as scope:
+            for each in (scope, sentry_sdk.get_current_scope()):  # As `new_trace`, which version 2.20 lacks.
+                each.set_new_propagation_context()
             scope.clear_breadcrumbs()
             scope.set_tag("queue", queue)
             place = {"topic": job.topic, "partition": job.partition, "offset": job.offset}

@@ -20,8 +20,10 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
+from streamkeep._topics.denials import surely_unwritable
 from streamkeep._topics.task_calls import Call
-from streamkeep.blocking import Producer, QueueConsumer, Schedule
+from streamkeep.blocking import Client, Producer, QueueConsumer, Schedule
+from streamkeep.blocking.producer import close_quietly
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.platforms import at_fork
@@ -221,6 +223,14 @@ class TaskBackend(BaseTaskBackend):
             sender = _senders.setdefault(self.alias, sender)  # Another thread may have been quicker.
         return sender
 
+    def _unwritable_topics(self, queue_names: Sequence[str]) -> list[str]:
+        """Ask the cluster to which of these queue names' topics this process cannot send the outbox."""
+        options = self._options
+        with Client(options.bootstrap, tls=options.tls, credentials=options.credentials) as client:
+            return client._call(
+                surely_unwritable, client._on_loop, [self.topic(each) for each in queue_names]
+            )
+
     def _add_to_outbox(self, queue_name: str, call: Call, run_after: datetime | None) -> None:
         from streamkeep_django import outbox
 
@@ -274,7 +284,7 @@ def _close_producers() -> None:
     while _senders:
         _senders.popitem()[1].close()
     while _producers:
-        _producers.popitem()[1].close()
+        close_quietly(_producers.popitem()[1])  # Each `enqueue` has raised its own error.
 
 
 def _on_setting_changed(*, setting: str, **_: object) -> None:

@@ -15,6 +15,7 @@ from typing import Protocol
 from django.db import Error, connections, transaction
 
 from streamkeep.blocking import Delivery, Producer
+from streamkeep.blocking.producer import close_quietly
 from streamkeep.errors import ClosedError, DeliveryTimeoutError, StreamkeepError
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.real.clock import RealClock
@@ -93,8 +94,8 @@ class Sender:
             self._changed.notify()
         if self._thread is not None:
             self._thread.join(CLOSE_S)
-        with suppress(StreamkeepError):  # What was not delivered is still in the outbox.
-            self._producer.close(timeout_ms=0)  # The thread's waits then fail, and it releases its claim.
+        # The thread's waits then fail, and it releases its claim. What was not delivered stays in the outbox.
+        close_quietly(self._producer, timeout_ms=0)
         if self._thread is not None:
             self._thread.join(CLOSE_S)
 

@@ -4,6 +4,8 @@ import os
 
 import pytest
 
+from streamkeep import Acl
+from streamkeep.blocking import Admin
 from streamkeep.testing import Cluster
 from tests.connectors.postgres_server import PASSWORD
 from tests.integration.frameworks.test_django_tasks import Project
@@ -121,6 +123,19 @@ finally:
     assert "manage.py migrate" in project.work(status=1)
 
 
+def test_a_worker_that_may_not_write_says_so_at_its_start(tmp_path):
+    with Cluster(secure=True) as cluster, Admin(cluster.bootstrap, tls=cluster.tls) as admin:
+        project = DatabaseProject(cluster, tmp_path)
+        login = {"ca": str(cluster.tls.ca), "name": "shop", "password": "a long password"}
+        project.settings |= {"DATABASES": {"default": sqlite("db")}, "LOGIN": login}
+        project.migrate()
+        denial = Acl("User:shop", "write", "topic", f"{project.prefix}mail", deny=True)
+        admin.create_user("shop", login["password"])
+        admin.add_acls([denial, *(Acl("User:shop", "all", each, "*") for each in ("topic", "group"))])
+        assert f"may not write to {denial.name}," in project.work("--queue=default", "--queue=mail", status=1)
+        project.work()
+
+
 def test_a_transaction_that_reads_and_then_writes_does_not_collide_with_the_sender_in_sqlite(project):
     project.migrate()
     project.run("""
@@ -229,6 +244,30 @@ for tasks in (200, 2_000):
 """)
     small, large = map(float, said.split())
     assert 0 < large < 1.5 * small
+
+
+def test_sentry_traces_none_of_the_senders_queries(project):
+    project.migrate()
+    said = project.run("""
+import sentry_sdk, threading
+from django.db.backends.signals import connection_created
+from sentry_sdk.transport import Transport
+class Nowhere(Transport):
+    def capture_envelope(self, envelope): pass
+sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Nowhere, traces_sample_rate=1)
+sampled = set()
+def note(execute, *arguments):
+    sampled.add((threading.current_thread().name, sentry_sdk.get_traceparent().endswith("-1")))
+    return execute(*arguments)
+connection.close()
+connection_created.connect(lambda connection, **_: connection.execute_wrappers.append(note), weak=False)
+with sentry_sdk.start_span(name="request"):
+    echo.enqueue()
+drain()
+print(sorted(sampled))
+""")
+    assert "('MainThread', True)" in said and "('streamkeep-outbox', False)" in said
+    assert "('streamkeep-outbox', True)" not in said
 
 
 def test_a_polling_sender_leaves_the_pool_to_others(project, db):

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep_common.authorization.terms import ANY_PRINCIPAL, NOT_ENFORCED, READ, TOPIC, WILDCARD
 from streamkeep_common.errors import raise_if_error
-from streamkeep_common.methods import CHECK_ACCESS
+from streamkeep_common.methods import CHECK_ACCESS, GET_METADATA
 from streamkeep_proto.v1.authorization_pb2 import CheckAccessRequest, CheckAccessResponse
+from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 
 
 async def decision_on(client: Client, attempt: CheckAccessRequest) -> CheckAccessResponse:
@@ -31,6 +34,15 @@ async def is_surely_denied(client: Client, attempt: CheckAccessRequest) -> bool:
     names = {attempt.principal, *attempt.groups, ANY_PRINCIPAL}
     rules = await ClusterAdmin(client).list_acls()
     return all(each.deny or each.host == WILDCARD for each in rules if each.principal in names)
+
+
+async def surely_unwritable(client: Client, topics: Sequence[str]) -> list[str]:
+    """Return those of the topics to which this client may not write. Asking needs no right."""
+    request = GetMetadataRequest(names=topics, asks_write_access=True)
+    answer = await client.coordinators.ask(
+        Target.ANY, GET_METADATA, request, timeout_s=client.request_timeout_s
+    )
+    return list(answer.unwritable_names)
 
 
 async def is_surely_unreadable(client: Client, topic: str) -> bool:

@@ -11,7 +11,6 @@ from django.tasks import TaskResultStatus, task_backends
 from django.utils.html import format_html_join
 
 from streamkeep.errors import StreamkeepError
-from streamkeep_django.models import entries
 from streamkeep_django.results import store
 from streamkeep_django.results.models import StoredResult
 
@@ -84,8 +83,7 @@ class StoredResultAdmin(admin.ModelAdmin):
         return _preformatted(*(each["traceback"] for each in row.errors))
 
     def in_outbox(self, row: StoredResult) -> str:
-        entry = entries().filter(result_id=row.id).first()
-        if entry is None:
+        if (entry := row.outbox_entry()) is None:
             return "No"
         return f"Yes, because it is refused: {entry.refusal}" if entry.refusals else "Yes"
 

@@ -11,7 +11,10 @@ class ResultsConfig(AppConfig):
     label = "streamkeep_results"
     verbose_name = "Streamkeep"
 
-    def ready(self) -> None:
+    def import_models(self) -> None:
         if not self.apps.is_installed(APP):
             raise ImproperlyConfigured(f"{self.name!r} needs {APP!r} in INSTALLED_APPS")
+        super().import_models()
+
+    def ready(self) -> None:
         task_database()  # So the routers are asked before a request can sway them.

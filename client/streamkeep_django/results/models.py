@@ -17,6 +17,7 @@ from typing import Any
 from django.db import models
 from django.tasks import TaskResultStatus
 
+from streamkeep_django.models import OutboxEntry, entries
 from streamkeep_django.results.errors import TaskCancelledError
 from streamkeep_django.results.fields import JsonTextField
 
@@ -55,6 +56,11 @@ class StoredResult(models.Model):
 
     def __str__(self) -> str:
         return f"{self.task} {self.id}"
+
+    def outbox_entry(self) -> OutboxEntry | None:
+        """Return the entry of a task whose job the cluster has not confirmed yet."""
+        entry: OutboxEntry | None = entries().filter(result_id=self.id).first()
+        return entry
 
     def is_call_of(self, task: str, args: object, kwargs: object) -> bool:
         """Compare as JSON, in which NaN equals itself."""

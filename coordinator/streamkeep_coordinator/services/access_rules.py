@@ -70,6 +70,8 @@ async def _get_metadata(caller: Caller, request: GetMetadataRequest, proceed: Pr
     response: GetMetadataResponse = await proceed(request)
     if not caller.may(DESCRIBE, CLUSTER):
         _hide_load(response.brokers)
+    if request.asks_write_access:
+        response.unwritable_names.extend(each for each in request.names if not caller.may(WRITE, TOPIC, each))
     if request.all_topics:
         await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
         return response

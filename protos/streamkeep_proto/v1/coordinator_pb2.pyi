@@ -58,8 +58,11 @@ class GetMetadataRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     TOPIC_IDS_FIELD_NUMBER: _builtins.int
     ALL_TOPICS_FIELD_NUMBER: _builtins.int
+    ASKS_WRITE_ACCESS_FIELD_NUMBER: _builtins.int
     all_topics: _builtins.bool
     """Describe every topic and ignore `names` and `topic_ids`."""
+    asks_write_access: _builtins.bool
+    """Fill `unwritable_names` in the response."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Topics by name. If this and topic_ids are empty and all_topics is false, the response has no topics."""
@@ -74,10 +77,11 @@ class GetMetadataRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         topic_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         all_topics: _builtins.bool = ...,
+        asks_write_access: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_topics", b"all_topics", "names", b"names", "topic_ids", b"topic_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_topics", b"all_topics", "asks_write_access", b"asks_write_access", "names", b"names", "topic_ids", b"topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -97,6 +101,7 @@ class GetMetadataResponse(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
+    UNWRITABLE_NAMES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster id, 22 characters."""
     metadata_index: _builtins.int
@@ -121,6 +126,12 @@ class GetMetadataResponse(_message.Message):
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicInfo]:
         """In request order, names before ids. With all_topics, sorted by name."""
 
+    @_builtins.property
+    def unwritable_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With asks_write_access, those of the request's `names` on which the caller lacks `write`. Coordinators of 0.8.0
+        leave it empty.
+        """
+
     def __init__(
         self,
         *,
@@ -132,10 +143,11 @@ class GetMetadataResponse(_message.Message):
         topics: _abc.Iterable[Global___TopicInfo] | None = ...,
         cluster_epoch: _builtins.int = ...,
         feature_level: _builtins.int = ...,
+        unwritable_names: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics", "unwritable_names", b"unwritable_names"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -42,6 +42,7 @@ def events_of(cluster, home, mode, jobs):
 def test_a_dead_letter_is_one_event_with_only_its_own_context(cluster, tmp_path, mode):
     events = events_of(cluster, tmp_path, mode, JOBS)
     assert events.keys() == {"failing", "rejected"}
+    assert len({each["contexts"]["trace"]["trace_id"] for each in events.values()}) == 2
     for name, event in events.items():
         assert event["tags"].keys() & JOBS == {name}
         assert [each["message"] for each in event["breadcrumbs"]["values"]] == [name]

@@ -85,9 +85,19 @@ def _work(backend: TaskBackend, queue_names: list[str], options: RunOptions, *, 
     with ExitStack() as stack:
         consumers = {name: stack.enter_context(backend.consumer(name, **extra)) for name in queue_names}
         if backend.has_outbox:
+            _check_may_write(backend, queue_names)
             stack.enter_context(backend.outbox_sender().polling(queue_names))
         handlers = {each: TaskHandler(name, backend.alias, log_tasks) for name, each in consumers.items()}
         run_jointly(handlers, options, partial(_has_unsent_tasks, backend, queue_names))
+
+
+def _check_may_write(backend: TaskBackend, queue_names: list[str]) -> None:
+    """Otherwise the tasks that other processes leave in the outbox would never run."""
+    if topics := backend._unwritable_topics(queue_names):
+        raise CommandError(
+            f"this worker may not write to {', '.join(topics)}, so it cannot send the tasks that wait in the "
+            "outbox. Grant it `write` on its topics, as `streamctl acl add --role worker` does."
+        )
 
 
 def _has_unsent_tasks(backend: TaskBackend, queue_names: list[str]) -> bool:

@@ -15,6 +15,14 @@ TASKS = {
     }
 }
 
+if login := given.get("LOGIN"):
+    from streamkeep import Password, Tls
+
+    given["OPTIONS"] |= {
+        "tls": Tls(ca=login["ca"]),
+        "credentials": Password(login["name"], login["password"]),
+    }
+
 if given.get("SENTRY"):
     import sentry_worker
 
