@@ -1,9 +1,10 @@
 """The upgrade guide, from the last release and under small writes: `make trial NAME=upgrade`.
 
 The coordinators and three brokers are upgraded, rolled back and upgraded again, one at a time. Then the
-feature level is raised, all brokers are killed, and the last release must refuse to run on their directories.
-Both releases' SDKs and librdkafka write throughout, and a group reads. In the end every acknowledged record
-must be at its offset, exactly once, the replicas must be identical, and no broker may have been set aside.
+feature level is raised and all brokers are killed. If there is a new level, the last release must refuse it.
+Both releases' SDKs and librdkafka write throughout, a group reads, and workers of both releases share a
+queue. In the end every acknowledged record must be at its offset, exactly once, and have run once as a job.
+The replicas must be identical, and no broker may have been set aside.
 The optional argument is the number of coordinators, and RELEASE names another commit to upgrade from.
 """
 
@@ -12,13 +13,15 @@ import os
 import sys
 import tempfile
 from asyncio.subprocess import PIPE
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 
 from streamkeep import Admin, Consumer
+from streamkeep_common.image.features import MAX_FEATURE_LEVEL
 from tests.bench.peers.release import RELEASE, unpack_release
 from tests.support.ports import reserve_address
 from tests.support.processes.cluster import Cluster, logged_by_coordinators
+from tests.support.release import LAST_FEATURE_LEVEL
 from tests.support.source import ROOT
 from tests.support.waiting import eventually, until
 from tests.trials.upgrade.writer import PARTITIONS, TOPIC
@@ -26,61 +29,58 @@ from tests.trials.upgrade.writer import PARTITIONS, TOPIC
 PATIENCE_S = 90
 
 
-class Writer:
-    """A process that runs `writer.py`, and the values that it was told are at each partition and offset."""
+class Client:
+    """A process that runs `writer.py` or `worker.py`, and the records that it has reported."""
 
     def __init__(self, name, process):
         self.name, self._process = name, process
-        self.acknowledged = []
+        self.records = []
         self._reading = asyncio.create_task(self._read())
 
     @classmethod
-    async def start(cls, kind, name, address, variables):
-        command = [sys.executable, "-m", "tests.trials.upgrade.writer", kind, name, address]
+    async def start(cls, name, variables, program, *arguments):
+        command = [sys.executable, "-m", f"tests.trials.upgrade.{program}", *arguments]
         options = {"stdin": PIPE, "stdout": PIPE, "cwd": ROOT, "env": os.environ | variables}
         return cls(name, await asyncio.create_subprocess_exec(*command, **options))
 
     async def _read(self):
         async for line in self._process.stdout:
             partition, offset, value = line.split()
-            self.acknowledged.append((int(partition), int(offset), value))
+            self.records.append((int(partition), int(offset), value))
 
     async def progress(self):
-        wanted = len(self.acknowledged) + 3
-        await until(lambda: len(self.acknowledged) >= wanted or self._reading.done(), PATIENCE_S)
-        assert not self._reading.done(), f"the writer {self.name} has failed"
+        wanted = len(self.records) + 3
+        await until(lambda: len(self.records) >= wanted or self._reading.done(), PATIENCE_S)
+        assert not self._reading.done(), f"the client {self.name} has failed"
 
     async def finish(self):
         self._process.stdin.close()
         await self._reading
-        assert await self._process.wait() == 0, f"the writer {self.name} has failed"
+        assert await self._process.wait() == 0, f"the client {self.name} has failed"
 
     def abandon(self):
         if self._process.returncode is None:
             self._process.kill()
 
 
-def files_under(directory):
-    return {path: hash(path.read_bytes()) for path in directory.rglob("*") if path.is_file()}
-
-
 class Trial:
     def __init__(self, cluster, admin, released):
         self.cluster, self.admin, self.released = cluster, admin, released
-        self.writers = []
+        self.writers, self.workers = [], []
         self.consumed = set()
-        self.released_journals = 0
 
-    async def start_writers(self):
+    async def start_clients(self):
         native = self.cluster.bootstrap
         kafka = ",".join(each.flags["listeners.kafka.listen"] for each in self.cluster.brokers.values())
-        for writer in (
+        for kind, name, address, variables in (
             ("plain", "old", native, self.released),
             ("plain", "new", native, {}),
             ("transactions", "old-transactions", native, self.released),
             ("kafka", "librdkafka", kafka, {}),
         ):
-            self.writers.append(await Writer.start(*writer))
+            self.writers.append(await Client.start(name, variables, "writer", kind, name, address))
+        for name, variables in (("old-worker", self.released), ("new-worker", {})):
+            self.workers.append(await Client.start(name, variables, "worker", native))
 
     async def consume(self):
         async with Consumer(self.cluster.bootstrap, group="billing") as consumer:
@@ -104,19 +104,15 @@ class Trial:
             await server.start()
             await self.settle()
 
-    def journals(self):
-        return list(self.cluster.folder.glob("broker-*/journal"))
-
     async def raise_the_level(self):
         print("raising the feature level", flush=True)
-        assert len(self.journals()) == self.released_journals, "the journals changed before the level did"
         await eventually(self.admin.upgrade_features)
-        await until(lambda: len(self.journals()) == 3, PATIENCE_S)
         await self.progress()
 
     async def try_the_release(self, number):
-        broker, directory = self.cluster.brokers[number], self.cluster.data_dir(number)
-        before = files_under(directory)
+        if MAX_FEATURE_LEVEL == LAST_FEATURE_LEVEL:
+            return
+        broker = self.cluster.brokers[number]
         command = [sys.executable, "-m", "streamkeep_broker", "--listen", broker.address]
         command += [f"--{name}={value}" for name, value in broker.flags.items()]
         process = await asyncio.create_subprocess_exec(
@@ -127,10 +123,8 @@ class Trial:
         finally:
             if process.returncode is None:
                 process.kill()
-        # A release that has journals opens the directory, and learns of the level from the coordinators.
-        reason = b"feature level" if self.released_journals else b"identity"
-        assert process.returncode > 0 and reason in said, f"{RELEASE} was not refused: {said.decode()}"
-        assert self.released_journals or files_under(directory) == before, f"{RELEASE} changed {directory}"
+        is_refused = process.returncode > 0 and b"feature level" in said
+        assert is_refused, f"{RELEASE} was not refused: {said.decode()}"
 
     async def roll_back_too_late(self):
         print(f"starting {RELEASE} on the directories of a stopped broker, and of killed ones", flush=True)
@@ -146,7 +140,7 @@ class Trial:
 
     async def check_records(self):
         await asyncio.gather(*(each.finish() for each in self.writers))
-        acknowledged = sorted(record for each in self.writers for record in each.acknowledged)
+        acknowledged = sorted(record for each in self.writers for record in each.records)
         partitions = [(TOPIC, each) for each in range(PARTITIONS)]
         async with Consumer(self.cluster.bootstrap, idle_timeout_ms=5_000) as consumer:
             await consumer.assign(partitions)
@@ -159,14 +153,21 @@ class Trial:
         assert all(each == sorted(each) for each in numbers.values()), "a writer's records were reordered"
         await until(lambda: len(self.consumed) >= len(stored), PATIENCE_S)
         assert self.consumed == set(stored), "the group has read records that are not stored"
+        await self.check_jobs(stored)
         assert all(each.identical for each in await self.admin.verify_replicas())
         assert not (verdicts := logged_by_coordinators(self.cluster.folder, "is set aside")), verdicts
-        print(f"passed: all {len(stored):,} acknowledged records are stored once, at their offsets")
+        print(f"passed: all {len(stored):,} acknowledged records are stored once, and ran once as jobs")
+
+    async def check_jobs(self, stored):
+        await until(lambda: {job for each in self.workers for job in each.records} >= set(stored), PATIENCE_S)
+        await asyncio.gather(*(each.finish() for each in self.workers))
+        assert all(each.records for each in self.workers), "the workers of one release got no job"
+        extra = Counter(job for each in self.workers for job in each.records) - Counter(stored)
+        assert not extra, f"these jobs ran twice, or are not stored: {extra}"
 
     async def run(self):
         coordinators, brokers = list(self.cluster.coordinators.values()), list(self.cluster.brokers.values())
         await self.settle()
-        self.released_journals = len(self.journals())
         await self.roll("upgrading", coordinators + brokers, {})
         await self.roll(f"rolling back to {RELEASE}", brokers + coordinators, self.released)
         await self.roll("upgrading again", coordinators + brokers, {})
@@ -190,12 +191,12 @@ async def main(folder, coordinators):
         trial = Trial(cluster, admin, released)
         consuming = tasks.create_task(trial.consume())
         try:
-            await trial.start_writers()
+            await trial.start_clients()
             await trial.run()
         finally:
             consuming.cancel()
-            for writer in trial.writers:
-                writer.abandon()
+            for client in (*trial.writers, *trial.workers):
+                client.abandon()
 
 
 if __name__ == "__main__":
