@@ -126,7 +126,7 @@ finally:
 def test_a_worker_that_may_not_write_says_so_at_its_start(tmp_path):
     with Cluster(secure=True) as cluster, Admin(cluster.bootstrap, tls=cluster.tls) as admin:
         project = DatabaseProject(cluster, tmp_path)
-        login = {"ca": str(cluster.tls.ca), "name": "shop", "password": "a long password"}
+        login = {"ca": str(cluster.tls.ca_file), "name": "shop", "password": "a long password"}
         project.settings |= {"DATABASES": {"default": sqlite("db")}, "LOGIN": login}
         project.migrate()
         denial = Acl("User:shop", "write", "topic", f"{project.prefix}mail", deny=True)

@@ -19,7 +19,7 @@ if login := given.get("LOGIN"):
     from streamkeep import Password, Tls
 
     given["OPTIONS"] |= {
-        "tls": Tls(ca=login["ca"]),
+        "tls": Tls(ca_file=login["ca"]),
         "credentials": Password(login["name"], login["password"]),
     }
 
