@@ -84,13 +84,6 @@ def test_a_program_loads_of_the_sdk_what_it_uses() -> None:
     assert loaded.stdout.splitlines() == ["[]", "['asyncio']"]
 
 
-def test_admin_and_its_base_keep_their_released_paths() -> None:
-    module = importlib.import_module("streamkeep.admin.admin")
-    assert module.Admin is module.ClusterAdmin
-    assert issubclass(streamkeep.Admin, module.Admin)
-    assert importlib.import_module("streamkeep.mirror_admin").Admin is streamkeep.Admin
-
-
 def test_no_logger_is_named_after_a_private_folder_or_the_services() -> None:
     """Programs and `streamctl` configure the loggers below `streamkeep` by their released names."""
     hidden = [each for each in modules() if each.name.startswith(("client/streamkeep/_", "services/"))]

@@ -14,7 +14,7 @@ from streamkeep_common.errors import (
     TransactionHostUnavailableError,
     raise_if_error,
 )
-from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL, TopicImage
+from streamkeep_common.image import TopicImage
 from streamkeep_common.methods import ABORT_TRANSACTION, ADD_TO_TRANSACTION
 from streamkeep_common.topics import TRANSACTIONS_TOPIC, partition_of_transactional_id
 from streamkeep_proto.v1.errors_pb2 import UNKNOWN_TRANSACTIONAL_ID
@@ -66,11 +66,6 @@ class HostCalls:
         a new epoch for every transaction, whereas a client may keep sending the same one, so the result can
         be higher than the client's epoch.
         """
-        if self._peers.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
-            # The error is retriable, because this broker may not have learned of a recent upgrade yet.
-            raise TransactionHostUnavailableError(
-                f"Kafka's transactions need feature level {KAFKA_TRANSACTIONS_FEATURE_LEVEL}"
-            )
         request = AddToTransactionRequest(
             transactional_id=writer.transactional_id,
             producer_id=writer.producer_id,

@@ -5,7 +5,8 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.topics import INTERNAL_TOPICS
 
 
 def partners(image: ClusterImage, broker_id: int) -> set[int]:
@@ -16,7 +17,7 @@ def partners(image: ClusterImage, broker_id: int) -> set[int]:
     """
     if broker_id not in image.hosted:
         return set()
-    internal = [image.topic_ids[name] for name in INTERNAL_TOPIC_LEVELS if name in image.topic_ids]
+    internal = [image.topic_ids[name] for name in INTERNAL_TOPICS if name in image.topic_ids]
     found = {each for each, topics in image.hosted.items() if any(topic in topics for topic in internal)}
     if broker_id in found:
         return image.hosted.keys() - {broker_id}

@@ -55,7 +55,7 @@ cluster.add_command(set_aside)
 def describe(invocation: Invocation, /, *, watch_s: float | None) -> None:
     """Show the coordinators, the brokers, and the number of topics and partitions.
 
-    VERSION is empty for a server that is down, and for one that is too old to report its version.
+    VERSION is empty for a server that is down.
     Without a quorum, it shows one coordinator's view and warns that it may be stale.
     """
     query_and_show(invocation, watch_s, _described, lambda described: _show(invocation, *described))

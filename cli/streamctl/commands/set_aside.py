@@ -83,11 +83,10 @@ def take_back(invocation: Invocation, /, *, numbers: tuple[int, ...], dry_run: b
 def set_aside(invocation: Invocation, /, *, switch: str | None, dry_run: bool) -> None:
     """Show whether brokers with a broken link or a degraded disk get set aside, or switch that on or off.
 
-    It is on from feature level 19. Switching it off takes all brokers back and stops the probes, so one sick
+    It is on by default. Switching it off takes all brokers back and stops the probes, so one sick
     machine can stop writes. Neither needs a restart.
     """
     from streamctl.connection import ask
-    from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 
     async def work(cluster: Cluster) -> tuple[list[int], DescribeClusterResponse]:
         if switch is None:
@@ -96,8 +95,7 @@ def set_aside(invocation: Invocation, /, *, switch: str | None, dry_run: bool) -
         return list(answer.taken_back), await cluster.admin.describe_cluster()
 
     taken_back, found = ask(invocation, work)
-    is_supported = found.feature_level >= SET_ASIDE_FEATURE_LEVEL
-    is_on = switch == "on" if switch else is_supported and not found.set_aside_disabled
+    is_on = switch == "on" if switch else not found.set_aside_disabled
     marked = [
         each for each in found.brokers if each.HasField("set_aside") and each.broker_id not in taken_back
     ]
@@ -107,8 +105,6 @@ def set_aside(invocation: Invocation, /, *, switch: str | None, dry_run: bool) -
         click.echo("on" if is_on else "off")
     if switch is not None:
         note(f"Setting brokers aside {'would be' if dry_run else 'is'} switched {switch}.")
-    if not is_supported:
-        note(f"This needs feature level {SET_ASIDE_FEATURE_LEVEL}; run `streamctl cluster upgrade`.")
     for each in marked:
         note(f"Broker {each.broker_id} is {mark_text(each)}.")
     _note_taken_back(taken_back, is_dry=dry_run)

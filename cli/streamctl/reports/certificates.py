@@ -26,21 +26,9 @@ def expiry_problems(
     for number, settings in servers.items():
         if isinstance(settings, StreamkeepError):
             continue
-        if _is_too_old_to_tell(settings):
-            yield kinds.EXPIRY_UNCHECKED[role].of(number)
         for suffix, kind in ((_CERTIFICATE_FILE, kinds.CERTIFICATE_EXPIRING), (_CA_FILE, kinds.CA_EXPIRING)):
             for end_ms, names in _due(settings, suffix, now_ms):
                 yield kind[role].of(number, expiry=_expiry_text(end_ms, now_ms), settings=", ".join(names))
-
-
-def _is_too_old_to_tell(settings: Settings) -> bool:
-    """A current server gives the validity of the certificate of every listener that serves TLS."""
-    for name, each in settings.items():
-        if name.endswith(_CERTIFICATE_FILE) and each.value and not each.HasField("validity"):
-            mode = settings.get(name.removesuffix(_CERTIFICATE_FILE) + "tls_mode")
-            if mode is None or mode.value != "off":
-                return True
-    return False
 
 
 def _due(settings: Settings, suffix: str, now_ms: float) -> list[tuple[int, list[str]]]:

@@ -51,9 +51,8 @@ def mark_text(broker: BrokerInfo) -> str:
 async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -> list[Problem]:
     """Ask the active coordinator for the trouble that has no verdict, and fenced brokers for theirs."""
     from streamkeep import StreamkeepError
-    from streamkeep_common.image.features import SET_ASIDE_FEATURE_LEVEL
 
-    if described.feature_level < SET_ASIDE_FEATURE_LEVEL or described.stale:
+    if described.stale:
         return []
     off = kinds.LINK_CHECKS_OFF.of("all")
     try:

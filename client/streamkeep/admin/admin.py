@@ -100,10 +100,8 @@ from streamkeep_common.errors import (
     TransactionHostUnavailableError,
     UnavailableError,
     UnknownBrokerError,
-    UnsupportedFeatureError,
     raise_if_error,
 )
-from streamkeep_common.image import TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.image.access import (
     QUOTA_LIMITS,
     Acl,
@@ -113,7 +111,6 @@ from streamkeep_common.image.access import (
     quota_from_record,
     quota_to_record,
 )
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.progress import OnProgress, ignore_progress
@@ -459,13 +456,8 @@ class ClusterAdmin:
         `validate_only`, the result's `risks` name those topics first. `describe_topic_settings` without a
         name returns the defaults.
 
-        Raises UnknownSettingError, InvalidSettingError, or UnsupportedFeatureError until `upgrade_features`.
+        Raises UnknownSettingError or InvalidSettingError.
         """
-        if (await self.describe_cluster()).feature_level < DEFAULTS_FEATURE_LEVEL:
-            raise UnsupportedFeatureError(
-                f"a cluster-wide default needs feature level {DEFAULTS_FEATURE_LEVEL}: upgrade the servers, "
-                "and raise it with `streamctl cluster upgrade`"
-            )
         request = AlterTopicDefaultsRequest(set=setting_texts(set), unset=unset, validate_only=validate_only)
         return await self._ask(Target.ACTIVE, methods.ALTER_TOPIC_DEFAULTS, request)
 
@@ -772,8 +764,6 @@ class ClusterAdmin:
 
     async def _list_groups(self) -> list[GroupListing]:
         cluster = await self.describe_cluster()
-        if cluster.feature_level < GROUPS_FEATURE_LEVEL:  # Older brokers may not support ListGroups.
-            return []
         brokers = host_addresses(cluster.brokers)
         found = await asyncio.gather(*map(self._groups_of, brokers))
         by_name = {group.group: group for groups in found for group in groups}
@@ -1070,11 +1060,8 @@ class ClusterAdmin:
     async def _list_transactions(self) -> TransactionListing:
         cluster = await self.describe_cluster()
         (topic,) = await self.describe_topics([TRANSACTIONS_TOPIC])
-        if cluster.feature_level < TRANSACTIONS_FEATURE_LEVEL:
-            return TransactionListing([], is_filtered=False)
-        if (
-            topic.error.code == errors_pb2.UNKNOWN_TOPIC
-        ):  # There are no transactions yet, or ACLs hide the topic.
+        # There are no transactions yet, or ACLs hide the topic.
+        if topic.error.code == errors_pb2.UNKNOWN_TOPIC:
             return await self._hosted_by_any(host_addresses(cluster.brokers))
         raise_advised(topic.error)
         addresses = {each.broker_id: each.address for each in cluster.brokers}
@@ -1111,7 +1098,7 @@ class ClusterAdmin:
             {address: set(each.partitions) for address, each in led if each.partitions}
         )
         # If brokers lead partitions of the topic although it was reported as unknown, then ACLs hide it and
-        # may also hide transactions. An older broker does not report that it filtered its list.
+        # may also hide transactions.
         return listing._replace(is_filtered=bool(hosted))
 
     async def _hosted_by_all(self, led: dict[str, set[int]]) -> TransactionListing:
@@ -1151,7 +1138,6 @@ class ClusterAdmin:
                 )
                 for partition, answer in zip(asked, answers, strict=True)
                 for each in answer.producers
-                if each.HasField("open_transaction")  # A broker of an earlier version lists all producers.
             ]
         return found
 
@@ -1173,8 +1159,8 @@ class ClusterAdmin:
         moving to them. After an automatic retry, that can include moves that this call started.
 
         `rate_bytes` limits the bytes per second at which each new replica catches up, if it is over 16 MiB
-        behind. New writes do not count, and the limit ends with the move. It needs feature level 11. It also
-        replaces the rate of a partition that is already moving to these replicas, and 0 removes that.
+        behind. New writes do not count, and the limit ends with the move. It also replaces
+        the rate of a partition that is already moving to these replicas, and 0 removes that.
         """
         targets = [
             PartitionTarget(
@@ -1292,17 +1278,13 @@ class ClusterAdmin:
         """Set brokers aside until they are taken back, take brokers back, or switch all of this off or on.
 
         The other shards of a broker's machine go and return with it, and a machine that is still sick is set
-        aside again. `enabled=False` takes all brokers back. Raises UnknownBrokerError, InvalidRequestError
-        unless most machines stay in service, or UnsupportedFeatureError below feature level 19 (22 for
-        `set_aside`).
+        aside again. `enabled=False` takes all brokers back. Raises UnknownBrokerError, or
+        InvalidRequestError unless most machines stay in service.
         """
         request = AlterSetAsideRequest(set_aside=set_aside, take_back=take_back, validate_only=validate_only)
         if enabled is not None:
             request.disabled = not enabled
-        answer = await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
-        if request.set_aside and not answer.set_aside:
-            raise UnsupportedFeatureError("the cluster is too old to set a broker aside by hand: upgrade it")
-        return answer
+        return await self._ask(Target.ACTIVE, methods.ALTER_SET_ASIDE, request)
 
     async def list_doubts(self) -> list[Doubt]:
         """Return the faults of links, disks, names and descriptors for which no broker is set aside, and
@@ -1662,7 +1644,7 @@ class ClusterAdmin:
         """Return the users with the verifiers of their passwords, except for super users.
 
         This needs the operation `export-users` on the cluster, which no role and no rule for `all` allows,
-        even if the authorizer is off. Raises AuthorizationFailedError and UnsupportedFeatureError.
+        even if the authorizer is off. Raises AuthorizationFailedError.
         """
         return await export_users(self._client, timeout_s=self._timeout_s)
 
@@ -1670,7 +1652,7 @@ class ClusterAdmin:
         self, users: Iterable[UserRecord], *, validate_only: bool = False
     ) -> ImportedUsers:
         """Create the `users` of an export, with their passwords. It never changes an existing user or
-        creates a super user, so it is safe to repeat. Raises UnsupportedFeatureError.
+        creates a super user, so it is safe to repeat.
         """
         wanted = [UserImport(user=each) for each in users]
         outcomes = await import_users(
@@ -1815,7 +1797,3 @@ def _group_names(groups: Iterable[str]) -> list[str]:
     if isinstance(groups, str):
         raise TypeError(f"groups takes a list of names, such as [{groups!r}]")
     return list(groups)
-
-
-Admin = ClusterAdmin
-"""The name under which releases up to 0.2.0 had the class."""

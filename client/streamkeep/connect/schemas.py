@@ -1,8 +1,4 @@
-"""Lets a sink read keys and values that were written through a schema registry.
-
-The settings are the sink's own, not those of every connector, so that a worker of an earlier release refuses
-them. It would ignore a new setting of the definition, and then reject every record.
-"""
+"""Lets a sink read keys and values that were written through a schema registry."""
 
 from __future__ import annotations
 
@@ -105,10 +101,6 @@ class SchemaDecoder:
         """Return the versions that count as the newest for the topic's records so far."""
         found = {part: self._follower(topic, part).newest_versions() for part in ("key", "value")}
         return {part: each for part, each in found.items() if each}
-
-    def has_kept_symbols(self, topic: str) -> bool:
-        """Return whether any of the topic's records has kept a symbol that the newest version lacks."""
-        return any(self._follower(topic, part).has_kept_symbols() for part in ("key", "value"))
 
     def _follower(self, topic: str, part: str, version: int | None = None) -> JsonReader:
         """Return the reader that gives a topic's keys or values the form of a version, or of the newest."""

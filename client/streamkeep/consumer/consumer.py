@@ -304,7 +304,7 @@ class Consumer(Generic[K, V]):
     ) -> None:
         """Subscribe to topics, whose partitions are divided among the group's members. Returns once this
         member has joined; partitions are assigned shortly afterwards and can change at any time. Raises
-        UnsupportedFeatureError if the cluster's feature level lacks groups, or the join's error.
+        the join's error.
 
         `topics` is a name, a compiled RE2 pattern that must match the whole name, or an iterable of both. A
         missing topic is logged as a warning and read once it is created. A pattern follows topics as they are

@@ -122,9 +122,6 @@ class WarningCode(StrEnum):
     PRESENT_ROWS_JOINED = "present-rows-joined"
     """A new join gives older records the present values of its table."""
 
-    EARLIER_RELEASE = "earlier-release"
-    """Processes of an earlier release must stop first."""
-
     WINDOWS_OMITTED = "windows-omitted"
     """Some windows are not emitted or corrected after a [reset to a
     time](streams-semantics.md#reprocessing-from-a-time).

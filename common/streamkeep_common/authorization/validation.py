@@ -16,26 +16,17 @@ from streamkeep_common.authorization.terms import (
     ALL,
     ANY_PRINCIPAL,
     CLUSTER,
-    CONFIG_OPERATIONS,
-    EXPORT_USERS,
     GRANTABLE_OPERATIONS,
     GROUP_PREFIX,
     MAX_GROUPS_BYTES,
     MAX_PRINCIPAL,
     MAX_RESOURCE_NAME,
     OPERATIONS,
-    SUBJECT,
     TOPIC,
     USER_PREFIX,
     WILDCARD,
 )
 from streamkeep_common.image import Acl, ScramVerifier
-from streamkeep_common.image.features import (
-    SECURITY_FEATURE_LEVEL,
-    SUBJECT_ACLS_FEATURE_LEVEL,
-    TEAM_ACLS_FEATURE_LEVEL,
-    USER_EXPORT_FEATURE_LEVEL,
-)
 
 MAX_QUOTA_LIMIT = 1 << 50
 
@@ -57,15 +48,6 @@ def check_acl(acl: Acl) -> None:
         raise ValueError("an ACL on the cluster must not have a resource name or a prefix")
     if acl.host != WILDCARD:
         _check_host(acl.host)
-
-
-def feature_level_of(acl: Acl) -> int:
-    """Return the feature level that a cluster needs to store this ACL."""
-    if acl.operation == EXPORT_USERS:
-        return USER_EXPORT_FEATURE_LEVEL
-    if acl.principal.startswith(GROUP_PREFIX) or acl.operation in CONFIG_OPERATIONS:
-        return TEAM_ACLS_FEATURE_LEVEL
-    return SUBJECT_ACLS_FEATURE_LEVEL if acl.resource_type == SUBJECT else SECURITY_FEATURE_LEVEL
 
 
 def check_attempt(

@@ -34,8 +34,7 @@ It slows down password guessing, and gives a newly created user time to propagat
 """
 
 _SHA_512_HINT: Final = (
-    ". A password that was set below feature level 7, or by an older SDK, must be set again before "
-    "SCRAM-SHA-512 works"
+    ". A password that was stored without a verifier for SCRAM-SHA-512 must be set again before that works"
 )
 """The hint added to every failed SCRAM-SHA-512 login.
 

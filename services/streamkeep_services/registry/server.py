@@ -9,8 +9,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep_common.errors import UnsupportedFeatureError
-from streamkeep_common.image import SUBJECT_ACLS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_services.registry.access import Gate
 from streamkeep_services.registry.application import Application
 from streamkeep_services.registry.checker import ProcessChecker
@@ -37,7 +35,8 @@ async def serving(client: Client, options: RegistryOptions) -> AsyncIterator[str
     """
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(_listen(options))
-        await _check_cluster(client, options)
+        if options.login:
+            await _check_login(ClusterAdmin(client))
         store, checker = Store(client), ProcessChecker()
         audit = Audit("registry", client.clock, options.audit_log)
         front = None if options.login is None else _front(client, options.login, audit)
@@ -58,19 +57,10 @@ async def serving(client: Client, options: RegistryOptions) -> AsyncIterator[str
         yield f"http{'s' * bool(options.https_certificate_file)}://{host}:{listener.getsockname()[1]}"
 
 
-async def _check_cluster(client: Client, options: RegistryOptions) -> None:
-    admin = ClusterAdmin(client)
-    level = (await admin.describe_cluster()).feature_level
-    needed = SUBJECT_ACLS_FEATURE_LEVEL if options.login else TRANSACTIONS_FEATURE_LEVEL
-    if level < needed:
-        raise UnsupportedFeatureError(
-            f"the schema registry needs feature level {needed}{' for --login' * bool(options.login)}, and "
-            f"the cluster is at {level}: raise it with `streamctl cluster upgrade`"
-        )
-    if options.login:
-        if (await admin.who_am_i()).mechanism in UNAUTHENTICATED:
-            raise StartError("--login needs a cluster that authenticates, and credentials for the registry")
-        await admin.list_acls()  # Fail now if the registry's role is missing.
+async def _check_login(admin: ClusterAdmin) -> None:
+    if (await admin.who_am_i()).mechanism in UNAUTHENTICATED:
+        raise StartError("--login needs a cluster that authenticates, and credentials for the registry")
+    await admin.list_acls()  # Fail now if the registry's role is missing.
 
 
 def _front(client: Client, login: Login, audit: Audit) -> Front:

@@ -153,7 +153,7 @@ def test_an_edit_of_a_new_unit_survives_an_update_and_reaches_new_machines():
 def test_only_a_new_folder_gets_the_grant_for_users_without_asking():
     def has_grant():
         found = "export-users" in (SHOP / "provision.sh").read_text()
-        assert found == ("BACKUP_USERS" in unit("backup"))
+        assert found == ("backup create --users" in unit("backup"))
         return found
 
     prepare_as_the_old_release_did()

@@ -2,9 +2,6 @@
 
 import asyncio
 import json
-import os
-import subprocess
-import sys
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -17,11 +14,9 @@ from streamkeep.connect.tasks.layouts import Layouts
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry import RegistrySerializer, protobuf_resolving
-from streamkeep.testing import Cluster
 from tests.connectors.sql.delivery import SqliteFile
 from tests.support import sales
 from tests.support.cli.connect import Operator
-from tests.support.release import unpack
 from tests.support.schema_registry import MockRegistry, compiled_protobuf
 
 
@@ -103,60 +98,6 @@ async def test_an_interrupted_write_of_a_retired_symbol_is_repeated_in_the_same_
     await testing.run_once(cluster.bootstrap, definition)
     expected = earlier_form if is_upgrade else "HELD"
     assert [each.parent.name for each in tmp_path.rglob("*.parquet")] == [f"status={expected}"]
-
-
-@pytest.mark.process
-class TestRelease06:
-    @pytest.fixture(scope="class")
-    @classmethod
-    def cluster(cls):
-        with Cluster(processes=True, broker_settings={"group_grace_ms": "0"}) as started:
-            yield started.aio
-
-    @pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
-    @pytest.mark.parametrize(
-        ("symbol", "partition_by"), [("HELD", ["status"]), ("HELD", []), ("NEW", ["status"])]
-    )
-    async def test_it_finishes_an_interrupted_write_unless_it_could_use_another_folder(
-        self, cluster, registry, sink, tmp_path, *, monkeypatch, kind, symbol, partition_by
-    ):
-        async def store_and_fail(*arguments):
-            await store(*arguments)
-            raise Refused("interrupted")
-
-        schema_id = registry.add("held", order_with(kind, "NEW", "HELD"), kind)
-        number = ["UNKNOWN", "NEW", "HELD"].index(symbol)
-        value = (
-            b"\0" + schema_id.to_bytes(4) + bytes({"AVRO": [2 * number], "PROTOBUF": [0, 8, number]}[kind])
-        )
-        registry.add("held", order_with(kind, "NEW"), kind)
-        folder = tmp_path / "files"
-        definition = await sink(
-            "objects", [(None, value)], url=str(folder), format="jsonl", partition_by=partition_by
-        )
-        store = SinkWriter._store
-        with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
-            patch.setattr(SinkWriter, "_store", store_and_fail)
-            await testing.run_once(cluster.bootstrap, definition)
-        files = set(folder.rglob("*.jsonl"))
-        released = await run_once_with_0_6(cluster, definition, tmp_path / "release")
-        if symbol == "HELD" and partition_by:
-            assert released.returncode and "finish_the_write_with_release_0_7" in released.stderr
-            await testing.run_once(cluster.bootstrap, definition)
-            released = await run_once_with_0_6(cluster, definition, tmp_path / "release")
-        assert released.returncode == 0, released.stderr
-        assert len(files) == 1 and set(folder.rglob("*.jsonl")) == files
-
-
-async def run_once_with_0_6(cluster, definition, folder):
-    source = unpack("41a54ef4", folder, "client", "common", "protos")
-    program = (
-        "import asyncio, json, sys; from streamkeep.connect import testing; "
-        "asyncio.run(testing.run_once(sys.argv[1], json.loads(sys.argv[2])))"
-    )
-    command = [sys.executable, "-c", program, cluster.bootstrap, json.dumps(definition)]
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, source.iterdir()))}
-    return await asyncio.to_thread(subprocess.run, command, env=environment, capture_output=True, text=True)
 
 
 @pytest.mark.parametrize("part", ["key", "value"])

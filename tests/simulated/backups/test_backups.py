@@ -10,8 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from streamctl.reports.health import ClusterState, problems
-from streamkeep import Consumer, Producer, QueueConsumer
-from streamkeep.admin.admin import Admin
+from streamkeep import Admin, Consumer, Producer, QueueConsumer
 from streamkeep.admin.settings import overrides_in
 from streamkeep.backup import (
     Archive,

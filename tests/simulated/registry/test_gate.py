@@ -3,22 +3,16 @@
 import asyncio
 import base64
 from types import SimpleNamespace
-from unittest.mock import patch
 
-import pytest
-
-from streamctl.commands.acl import command
-from streamctl.commands.acl.roles import role_acls
 from streamkeep import Acl, Admin
-from streamkeep.errors import AuthenticationFailedError, UnsupportedFeatureError
+from streamkeep.errors import AuthenticationFailedError
 from streamkeep.security import Token
-from streamkeep_coordinator.metadata import cluster as first_records
 from streamkeep_services.registry import access
 from streamkeep_services.web.audit import Audit
 from streamkeep_services.web.front import Front
 from streamkeep_services.web.logins import MAX_ATTEMPTS_PER_USER
 from streamkeep_services.web.visitors import Identity
-from tests.simulated.registry.test_rest import play, with_registry
+from tests.simulated.registry.test_rest import with_registry
 from tests.simulator.registry.process import RegistryProcess, avro
 
 RULE = Acl("User:ann", "read", "subject", "s")
@@ -67,16 +61,3 @@ async def test_access_ends_soon_after_it_is_revoked_and_an_outage_spares_only_kn
         await asyncio.sleep(access.LOGIN_TTL_S)
         refusals = [await it.code("GET", "/subjects", authorization=basic("right")) for _ in range(7)]
         assert refusals == [40101] * (1 + MAX_ATTEMPTS_PER_USER) + [42901]
-
-
-def test_below_level_12_a_rule_on_a_subject_is_refused_and_a_role_leaves_it_out():
-    async def story(_, cluster):
-        async with cluster.client() as client:
-            with pytest.raises(UnsupportedFeatureError, match="12"):
-                await Admin(client).add_acls([RULE])
-            rules = role_acls("reader", "User:ann", {"topic": ["t"]}, prefix=False, host="*")
-            assert [each.name for each in rules] == ["t", "t-key", "t-value"]
-            assert await command._supported(Admin(client), rules) == rules[:1]
-
-    with patch.object(first_records, "MAX_FEATURE_LEVEL", 11):
-        play(story)

@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from functools import partial
 
-import msgspec
 import pytest
 
 from streamkeep.streams import App, Process, last, total, tumbling
@@ -249,12 +248,3 @@ def test_the_warning_of_corrected_groups_says_what_to_do(change):
 def test_refilling_a_join_announces_the_corrections_of_the_groups_that_are_kept(steps, is_announced):
     announced = Rolling(grouped_sales).check(partial(grouped_sales, fee=5), reset=steps)
     assert any("'seen' gets an update" in each for each in announced) == is_announced
-
-
-def test_a_changed_right_table_warns_of_processes_of_an_earlier_release():
-    app, new = started(), partial(shop, field="divisor")
-    assert "before 0.7.0" not in str(app.check(new))
-    for each, at in app.run._offsets.items():
-        metadata = msgspec.json.encode(msgspec.json.decode(at.metadata) | {"code": {}})
-        app.run._offsets[each] = at._replace(metadata=metadata.decode())
-    assert "before 0.7.0" in str(app.check(new)) and "before 0.7.0" not in str(app.check(shop))

@@ -295,18 +295,17 @@ def test_a_member_is_not_taken_for_its_namesake_in_another_column(session_of):
     assert "'price' in 'before'" in session.warnings()[0]
 
 
-@pytest.mark.parametrize("types", ["full", "basic"])
-def test_old_records_have_the_newest_names_and_defaults_and_their_branch(registry, session_of, types):
+def test_old_records_have_the_newest_names_and_defaults_and_their_branch(registry, session_of):
     def written(fields, value):
         schema = [{"type": "record", "name": each, "fields": fields} for each in ("Paid", "Refunded")]
-        return RegistrySerializer(registry.url, f"history-{types}", schema).encode(value)
+        return RegistrySerializer(registry.url, "history", schema).encode(value)
 
     old = written(
         [{"name": "amt", "type": "int"}, {"name": "x", "type": "int"}], ("Refunded", {"amt": 10, "x": 1})
     )
     amount, shop = {"name": "amount", "type": "long", "aliases": ["amt"]}, {"name": "shop", "type": "string"}
     new = written([amount, shop | {"default": "web"}], ("Paid", {"amount": 5, "shop": "a"}))
-    session, run = session_of([old, new], types=types)
+    session, run = session_of([old, new])
     found = run("select _branch, amount, shop, x from TOPIC order by _offset")
     assert found == [("Refunded", "10", "web", "1"), ("Paid", "5", "a", None)] and not session.warnings()
     assert run("select _value from TOPIC where _offset = 0") == [('{"Refunded":{"amt":10,"x":1}}',)]
@@ -476,7 +475,7 @@ async def test_keys_that_only_look_like_schema_ids_cost_few_requests(registry, v
     assert view.decode(avro(registry, record(new="string"), {"new": "ab"})) == b'{"new":"ab"}'
 
 
-@pytest.mark.parametrize("options", [{}, {"types": "basic"}, {"columns": {"cents": "integer"}}])
+@pytest.mark.parametrize("options", [{}, {"columns": {"cents": "integer"}}])
 def test_a_renamed_field_is_also_found_under_its_earlier_name(registry, session_of, options):
     def sale(**field):
         return {"type": "record", "name": "Renamed", "fields": [{"type": "long", **field}]}

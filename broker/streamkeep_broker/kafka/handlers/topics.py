@@ -37,9 +37,9 @@ from streamkeep_broker.kafka.wire.topics import (
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import ALTER, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, TOPIC
 from streamkeep_common.errors import InvalidTopicNameError, StreamkeepError
-from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, TopicImage
+from streamkeep_common.image import TopicImage
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.topics import check_topic_name
+from streamkeep_common.topics import INTERNAL_TOPICS, check_topic_name
 from streamkeep_proto.v1 import coordinator_pb2 as native
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, PartitionCount, ReplicaAssignment, TopicOutcome
 
@@ -215,7 +215,7 @@ async def create_missing_topics(
         name
         for name in dict.fromkeys(names)
         if image.topic(name) is None
-        and name not in INTERNAL_TOPIC_LEVELS
+        and name not in INTERNAL_TOPICS
         and invalid_name(name) is None
         and call.may(DESCRIBE, TOPIC, name)
     ]

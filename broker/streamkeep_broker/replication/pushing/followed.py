@@ -83,10 +83,6 @@ class FollowedPartition:
         return self._hello.broker_epoch
 
     @property
-    def answers_probes(self) -> bool:
-        return self._hello.answers_probes
-
-    @property
     def log_end_offset(self) -> int:
         return self.log.log_end_offset
 

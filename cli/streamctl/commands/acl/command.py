@@ -123,8 +123,6 @@ def add(invocation: Invocation, /, *, dry_run: bool, **selection: Any) -> None:
     from streamctl.connection import ask
 
     rules = _rules(**selection)
-    if selection["role"] and not selection["subject"]:
-        rules = ask(invocation, lambda cluster: _supported(cluster.admin, rules))
     added = ask(invocation, lambda cluster: cluster.admin.add_acls(rules, validate_only=dry_run))
     _show(invocation, rules)
     existing = f"; {len(rules) - len(added)} already existed" if len(added) < len(rules) else ""
@@ -260,17 +258,6 @@ def _rules(
     if not rules:
         raise click.UsageError(f"give at least one {_RESOURCE_OPTIONS}")
     return list(dict.fromkeys(rules))
-
-
-async def _supported(admin: Admin, rules: list[Acl]) -> list[Acl]:
-    """Leave out a role's rules that allow subjects, if the cluster's feature level has none."""
-    from streamkeep_common.image import SUBJECT_ACLS_FEATURE_LEVEL
-
-    others = [each for each in rules if each.resource_type != "subject" or each.deny]
-    if others in ([], rules) or (await admin.describe_cluster()).feature_level >= SUBJECT_ACLS_FEATURE_LEVEL:
-        return rules
-    note(f"Left out the role's rules for subjects: they need feature level {SUBJECT_ACLS_FEATURE_LEVEL}.")
-    return others
 
 
 def _selected(own: list[Acl], named: Sequence[Acl], selection: Mapping[str, Any]) -> list[Acl]:

@@ -29,7 +29,6 @@ _WITHOUT_CHECKSUM_LINE: Final = {
     "streamkeep-registry.service": "11a2dd9b108616ad",
 }
 """The checksums of the files that 0.7.0 wrote."""
-_NO_GRANT: Final = "Backups will lack the users. Upgrade the cluster, and run this again."
 
 
 def template(name: str) -> str:
@@ -64,9 +63,8 @@ def _values(plan: Plan) -> dict[str, str]:
         "SANDBOX": template("sandbox.conf").rstrip(),
         "BUCKET_MOUNT": _mount(plan.bucket),
         "VAULT_MOUNT": _mount(plan.vault),
-        # A variable, because a machine that still runs 0.7.0 would refuse the flag, and make no backup.
-        "BACKUP_USERS": "Environment=STREAMKEEP_BACKUP_USERS=true" if plan.backup_users else "",
-        "USERS_GRANT": f'{grant} ||\n        echo "{_NO_GRANT}" >&2' if plan.backup_users else "",
+        "BACKUP_USERS": " --users" if plan.backup_users else "",
+        "USERS_GRANT": grant if plan.backup_users else "",
         "COPY_ARGUMENTS": _vault_arguments(plan, "destination"),
         "PRUNE_ARGUMENTS": f"{_vault_arguments(plan, 'tier')} --keep {plan.vault_keep}",
         "EXEMPTIONS": " ".join(f"--exempt-code {code}" for code in DENIED_TO_MONITORS),

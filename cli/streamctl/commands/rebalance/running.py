@@ -21,7 +21,6 @@ from streamkeep_common.errors import (
     UnknownTopicError,
     from_proto,
 )
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, MOVE_RATE_FEATURE_LEVEL
 from streamkeep_common.progress import OnProgress, ProgressDeadline
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ PAUSE_RATIO = 3
 async def carry_out(cluster: Cluster, proposal: Proposal, pace: Pace, *, stall_timeout_s: float) -> None:
     """Make the moves of a plan, and wait for them. Raises CommandError as `Run.until_done` does."""
     schedule = Schedule(proposal.moves, proposal.begun, at_once=pace.at_once, rate_bytes=pace.rate_bytes)
-    run = _run_of(cluster, proposal, pace, schedule)
+    run = Run(cluster, schedule, changes_rates=pace.is_given)
     with show_progress(f"moving {counted(schedule.left, 'partition')}") as report:
         await run.until_done(report, stall_timeout_s=stall_timeout_s)
 
@@ -50,7 +49,7 @@ async def start_all(cluster: Cluster, proposal: Proposal, pace: Pace) -> list[Pl
     """Start all moves of a plan at once, and return them with the errors of those that were refused."""
     at_once = len(proposal.moves) + len(proposal.begun)
     schedule = Schedule(proposal.moves, proposal.begun, at_once=at_once, rate_bytes=pace.rate_bytes)
-    run = _run_of(cluster, proposal, pace, schedule)
+    run = Run(cluster, schedule, changes_rates=pace.is_given)
     await run.refresh()
     refused = await run.reassign(proposal.moves)
     return [
@@ -59,32 +58,13 @@ async def start_all(cluster: Cluster, proposal: Proposal, pace: Pace) -> list[Pl
     ]
 
 
-def _run_of(cluster: Cluster, proposal: Proposal, pace: Pace, schedule: Schedule) -> Run:
-    limits_copies = proposal.cluster.feature_level >= MOVE_RATE_FEATURE_LEVEL
-    if pace.rate_bytes and not limits_copies:
-        cluster.warn(
-            "Until `streamctl cluster upgrade` has run, --rate limits only how soon the next move starts."
-        )
-    elif (
-        pace.is_given and proposal.begun and proposal.cluster.supported_feature_level < DEFAULTS_FEATURE_LEVEL
-    ):
-        cluster.warn("Until all coordinators are upgraded, the moves in progress may keep their rates.")
-    return Run(cluster, schedule, limits_copies=limits_copies, changes_rates=pace.is_given and limits_copies)
-
-
 class Run:
-    """One run of a schedule. Without `limits_copies`, the brokers get no rate limit for each copy.
+    """One run of a schedule. With `changes_rates`, the moves that were already in progress get its rate."""
 
-    With `changes_rates`, the moves that were already in progress get the schedule's rate.
-    """
-
-    def __init__(
-        self, cluster: Cluster, schedule: Schedule, *, limits_copies: bool, changes_rates: bool = False
-    ) -> None:
+    def __init__(self, cluster: Cluster, schedule: Schedule, *, changes_rates: bool) -> None:
         self._changes_rates = changes_rates
         self._cluster = cluster
         self._schedule = schedule
-        self._limits_copies = limits_copies
         self._partitions: dict[Key, PartitionInfo] = {}
         self._now_s = asyncio.get_running_loop().time
         self._live: set[int] = set()
@@ -180,7 +160,7 @@ class Run:
     async def reassign(self, moves: Sequence[Move]) -> dict[Key, ReassignmentOutcome]:
         """Start the moves, and return the outcomes of those that the coordinator refuses."""
         by_key = {each.key: each for each in moves}
-        rates = {each.key: self._schedule.rate_of(each) if self._limits_copies else 0 for each in moves}
+        rates = {each.key: self._schedule.rate_of(each) for each in moves}
         refused: dict[Key, ReassignmentOutcome] = {}
         for rate_bytes, keys in _by_rate(rates).items():
             alike = [by_key[key] for key in keys]

@@ -197,7 +197,6 @@ def _findings(rebuilt: Rebuilt, inventories: list[Inventory]) -> list[Finding]:
         *(kinds.ORIGIN_UNKNOWN(topic=each.name) for each in rebuilt.topics if each.has_lost_origin),
         *(kinds.TOPIC_RENAMED(topic=name, why=why) for name, why in rebuilt.renamed.items()),
         *([kinds.ORPHANS_LEFT_OUT(logs=counted(orphaned, "orphaned log"))] if orphaned else []),
-        *([kinds.LEVEL_HIGHEST()] if is_older else []),
         *([kinds.BUCKET_UNKNOWN()] if is_older and rebuilt.store is None else bucket_findings(rebuilt.store)),
         *(kinds.MAY_BE_TIERED(topic=each.name) for each in rebuilt.topics if each.may_be_tiered),
     ]

@@ -50,12 +50,6 @@ TOPIC_RENAMED: Final = Kind(
     Severity.WARNING,
     "The name of topic {item} is now reserved, so the recovery renames it to {new_name}.",
 )
-LEVEL_HIGHEST: Final = Kind(
-    "feature-level-highest",
-    Severity.WARNING,
-    "The rebuilt cluster is at this release's highest feature level. Upgrade every broker to this release "
-    "before it starts.",
-)
 SIZES_UNKNOWN: Final = Kind(
     "sizes-unknown",
     Severity.WARNING,

@@ -16,12 +16,8 @@ from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.runtime import Runtime
 
 _PART = "layouts"
-_NEEDS_0_7 = "finish_the_write_with_release_0_7"
-"""No sink has this setting, so a worker of an earlier release refuses a layout with it, and shows its name.
-
-Such a worker replaces retired enum symbols. It could repeat the write into other folders, where rows would be
-stored twice, or skipped because the range's file exists.
-"""
+_OLD_MARKER = "finish_the_write_with_release_0_7"
+"""Stored layouts may have this among their settings, although no sink has it."""
 
 
 class Layouts:
@@ -32,11 +28,11 @@ class Layouts:
         self._factory = factory
         self._stored: set[str] = set()
 
-    async def store(self, versions: SchemaVersions, *, has_kept_symbols: bool = False) -> str:
+    async def store(self, versions: SchemaVersions) -> str:
         """Save the current layout with these versions. Return its hash, or "" for another kind of sink."""
         if not issubclass(self._factory.kind, PlannedSink):
             return ""
-        layout = self._current(versions, has_kept_symbols=has_kept_symbols)
+        layout = self._current(versions)
         digest = hashlib.sha256(json.dumps(layout).encode()).hexdigest()[:32]
         if digest not in self._stored:
             await self._runtime.offsets.write({(_PART, digest): layout})
@@ -52,18 +48,16 @@ class Layouts:
             )
         names, definition = self._setting_names(), self._factory.definition
         current = {name: value for name, value in definition.config.items() if name not in names}
-        saved = {name: value for name, value in layout["config"].items() if name != _NEEDS_0_7}
+        saved = {name: value for name, value in layout["config"].items() if name != _OLD_MARKER}
         earlier = replace(definition, config=current | saved, transform=layout["transform"])
         # Releases before 0.7.0 recorded no versions, and kept no retired symbols.
         decoding = Decoding(layout.get("versions", {}), may_keep_symbols="versions" in layout)
         return self._runtime.factory(earlier), decoding
 
-    def _current(self, versions: SchemaVersions, *, has_kept_symbols: bool) -> dict[str, object]:
+    def _current(self, versions: SchemaVersions) -> dict[str, object]:
         # References such as `${env:NAME}` are saved unresolved, so no secret is stored.
         names, definition = self._setting_names(), self._factory.definition
         config = {name: value for name, value in definition.config.items() if name in names}
-        if has_kept_symbols and config.get("partition_by"):
-            config[_NEEDS_0_7] = True
         layout: dict[str, object] = {"config": config, "transform": definition.transform}
         return layout | ({"versions": versions} if "schema_registry" in definition.config else {})
 

@@ -37,7 +37,7 @@ from streamkeep.offsets import compacted_end
 from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import AuthorizationFailedError, InvalidRequestError, OffsetOutOfRangeError
+from streamkeep_common.errors import AuthorizationFailedError, OffsetOutOfRangeError
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.topics import is_internal
 
@@ -230,8 +230,7 @@ class SinkRun:
         now_ms = client.clock.now_ms()
         end, current_ms = (stored.compacted_end, stored.current_ms) if stored else (0, now_ms)
         if stored is None:
-            with suppress(InvalidRequestError):  # An older broker does not tell, so only the time counts.
-                end = await compacted_end(client, buffer.key)
+            end = await compacted_end(client, buffer.key)
         return DeletionWatch(buffer.end, now_ms, compacted_end=end, current_ms=current_ms)
 
     async def _refuse_reused(self, buffer: PartitionBuffer, committed: CommittedOffset | None) -> None:
@@ -278,10 +277,7 @@ class SinkRun:
         await self._commit(buffer, span.start, plan)
 
     async def _layout_of(self, span: Range) -> str:
-        writer, topic = self._writer, span.partition.topic
-        return await self._layouts.store(
-            writer.schema_versions(topic), has_kept_symbols=writer.has_kept_symbols(topic)
-        )
+        return await self._layouts.store(self._writer.schema_versions(span.partition.topic))
 
     async def _write_due(self, limits: Batching) -> None:
         buffers = sorted(self._input.owned(), key=lambda each: -each.memory_bytes)

@@ -71,9 +71,6 @@ class SinkWriter:
         """Return the versions as which the topic's latest records were decoded."""
         return self._decoder.versions(topic) if self._decoder else {}
 
-    def has_kept_symbols(self, topic: str) -> bool:
-        return self._decoder is not None and self._decoder.has_kept_symbols(topic)
-
     async def aclose(self) -> None:
         await self._opened.aclose()
 

@@ -88,7 +88,6 @@ class History:
         self._warned: set[int] = set()
         self.newest: dict[str, Version] = {}
         """By subject. It is fetched again only for a record of a still newer version."""
-        self.has_kept_symbols = False
 
     def newer_than(self, schema_id: int) -> Version | None:
         """Return the newest version of the schema's subject, or None if there is no newer one. It blocks."""
@@ -150,10 +149,8 @@ class History:
         )
 
     def _keep_symbol(self, schema_format: str) -> bool:
-        """Return whether a symbol that the newest version lacks is kept, and remember if it is."""
-        is_kept = schema_format in self._keeps_symbols
-        self.has_kept_symbols |= is_kept
-        return is_kept
+        """Return whether a symbol that the newest version lacks is kept."""
+        return schema_format in self._keeps_symbols
 
     def _retired(self, enum: str, symbol: str, default: str) -> str:
         if self._keep_symbol("AVRO"):

@@ -84,10 +84,6 @@ class JsonReader(RegistrySerializer):
         newest = dict(self._history.newest) if self._history else {}
         return {subject: newest[subject].version for subject in sorted(newest)}
 
-    def has_kept_symbols(self) -> bool:
-        """Return whether the data that it has read had an enum's symbol that the newest version lacks."""
-        return self._history is not None and self._history.has_kept_symbols
-
     def origin(self, data: bytes) -> tuple[tuple[str, ...], str]:
         """Return the subjects and the record name of data that it has decoded. Either is empty if it is not
         known, as both are without `learns_origins`.

@@ -45,9 +45,10 @@ class Stored(Struct, Generic[S], omit_defaults=True):
 
     state: S
     wake: int | tuple[int, int] | None
-    """The time of the timer, which is negated for the wall clock. A new field would stop earlier releases.
+    """The time of the timer, which is negated for the wall clock.
 
-    A wall-clock timer that its key's expiry may cancel is a pair of that and `Process._wake_event_ms`.
+    A wall-clock timer of a step with expiry is a pair of that and `Process._wake_event_ms`. Old state may
+    lack the latter, which is then estimated.
     """
     after_end: bool = False
     """Whether the instance's timer was set by a timer callback that ran at the end of the input.
@@ -155,16 +156,13 @@ class ProcessOperator(StatefulOperator):
         self._instances.clear()
 
     def _commit_wake(self, key: bytes, instance: Instance) -> int | tuple[int, int] | None:
-        """Return `Stored.wake`. It is a pair only if an estimate will not do, because earlier releases
-        cannot read one.
-        """
+        """Return `Stored.wake`."""
         wake = _stored_wake(instance)
         if wake is None or wake >= 0 or not self.step.expires:
             self._wake_events.pop(key, None)
             return wake
         event = self._wake_events[key] = instance._wake_event_ms
-        latest = max(event, self._estimated_event(-wake, self._expiry.active(key)))
-        return wake if latest <= self._expiry.deadline(key) else (wake, event)
+        return wake, event
 
     def _estimated_event(self, wake_ms: int, active: int | None) -> int:
         """Count what is left of a wall-clock timer's delay from its key's latest record."""

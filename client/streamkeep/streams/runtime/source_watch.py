@@ -26,7 +26,7 @@ from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import InvalidRequestError, StreamkeepError
+from streamkeep_common.errors import StreamkeepError
 
 _logger = get_logger(__name__)
 
@@ -101,10 +101,7 @@ class SourceWatch:
         return result
 
     async def _compacted_end(self, partition: TopicPartition) -> int:
-        if partition.topic in self._tables:
-            with suppress(InvalidRequestError):  # An older broker does not tell, so only the time counts.
-                return await compacted_end(self._client, partition)
-        return 0
+        return await compacted_end(self._client, partition) if partition.topic in self._tables else 0
 
     async def _check_gap(self, topic: str, lag_ms: int) -> None:
         with suppress(StreamkeepError):  # Without the setting, the suspicion stands.

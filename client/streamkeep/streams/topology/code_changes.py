@@ -45,8 +45,6 @@ def _of_step(
     if work.copies is Copies.OUTDATED or work.rewrite:
         for each in (*_recomputed(step, work, steps), *_ordinary_updates(step, layout)):
             yield each._replace(step=each.step or step)
-        if step.has_subscribers and not earlier and not new:
-            yield _beside_earlier_release(step)
     elif step.joins_tables and not earlier:
         yield _unknown(step)
     if not step.joins_tables and (code := plan.results.get(step.topic)):
@@ -123,14 +121,6 @@ def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
             text += ", but not for those that only the join's own code changes" if work.rewrite else ""
             text += "; unless it replaces the key's earlier value, that row counts twice"
         yield Change(text, WarningCode.NOT_RECOMPUTED if name in unreached else WarningCode.ROWS_RECOUNTED)
-
-
-def _beside_earlier_release(subscriptions: Step) -> Change:
-    return Change(
-        f"step '{subscriptions.name}' sends its rows in a new form. In a process of a release before 0.7.0, "
-        "an update that fails on them meets the error policy; stop those processes first",
-        WarningCode.EARLIER_RELEASE,
-    )
 
 
 def _unknown(join: Step) -> Change:

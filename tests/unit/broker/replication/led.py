@@ -98,8 +98,6 @@ class Follower:
     def ended(self, error: StreamkeepError) -> None:
         self.error = error
 
-    answers_probes = True
-
     def replaced(self) -> None:
         self.is_replaced = True
 

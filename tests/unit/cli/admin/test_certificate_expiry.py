@@ -32,10 +32,3 @@ def test_listeners_with_one_certificate_share_a_warning_which_stays_after_the_en
     (warning,) = found(*(file(f"{each}tls_certificate_file", 365, -3) for each in ("", "listeners.kafka.")))
     assert "expired 3 d ago" in warning.problem
     assert "(tls_certificate_file, listeners.kafka.tls_certificate_file)" in warning.problem
-
-
-def test_an_older_server_that_serves_tls_is_not_taken_for_one_with_lasting_certificates():
-    certificate = DescribedSetting(name="tls_certificate_file", value="/tls/file")
-    assert [each.code for each in found(certificate)] == ["expiry-unchecked"]
-    assert not found(certificate, DescribedSetting(name="tls_mode", value="off"))
-    assert not found(DescribedSetting(name="tls_certificate_file"))

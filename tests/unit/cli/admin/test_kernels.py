@@ -38,7 +38,6 @@ def test_brokers_may_share_a_kernel_if_they_share_no_partition_or_soon_will_not(
 @pytest.mark.parametrize("address", ["127.0.0.{}:7201", "localhost:720{}", "[::1]:720{}"])
 def test_loopback_is_exempt_by_the_address_that_brokers_use_among_themselves(address):
     file_systems = {1: "a/1", 2: "a/1"}
-    assert not found(file_systems, address=address)
     assert not found(file_systems, on_loopback=True)
     assert found(file_systems, address=address, on_loopback=False)
 
