@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines
+	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -75,6 +75,11 @@ queues: setup ## Work queues while workers, hosts and leaders are killed (SCALE,
 # ONLY=released runs the workers on the last release's SDK.
 queue-rate: setup ## A queue's rate and pauses, as an HTTP server sees them while hosts are killed (ONLY)
 	$(BIN)/python -m tests.trials.queue_rate $(ONLY)
+
+# ONLY is any of producers, queues, django, flask and fastapi, with commas between them.
+first-programs: setup ## The guides' first examples, while everything is killed and deployed; needs micromamba (MINUTES, ONLY, SEED)
+	tests/support/django.sh
+	.servers/django/bin/python -m tests.trials.first_programs --minutes $(or $(MINUTES),5) $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
 
 periodic-jobs: setup ## A tick every second, through kills of workers and brokers and a switchover (DURATION)
 	$(BIN)/python -m tests.trials.periodic_jobs $(or $(DURATION),300)
