@@ -2,7 +2,7 @@
 servers.
 
 A release that stores what an earlier one would misread first sets `needs_release` in the JSON record that
-describes the application or connector. Releases up to 0.7.0 ignore the field. This module performs no I/O.
+describes the application or connector. This module performs no I/O.
 """
 
 from __future__ import annotations

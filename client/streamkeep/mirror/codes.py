@@ -609,7 +609,7 @@ Read the reason.
 """
 
 NOT_COMPARED = _notice("not-compared", "the link has stored no comparison of the two clusters")
-"""The link has only just started, or has not been upgraded.
+"""The link has only just started.
 
 Run a drill.
 """

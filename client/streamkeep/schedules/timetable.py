@@ -49,7 +49,7 @@ def change_headers(before: Timetable, after: Timetable) -> list[tuple[str, bytes
 
 def undeclared(table: Timetable, running: Collection[str]) -> list[str]:
     """Return the schedules that surely none of the `running` versions declares."""
-    if any(version not in table.versions for version in running):  # It is starting, or of 0.7.0.
+    if any(version not in table.versions for version in running):  # It is starting.
         return []
     declared = {name for version in running for name in table.versions[version].names}
     return sorted(set(table.schedules) - declared)

@@ -25,7 +25,7 @@ _FIELD_LENGTHS = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7
 
 
 def stored_cron(cron: str) -> str:
-    """Return an expression as it is stored. Nicknames are spelled out, since workers of 0.7.0 know none."""
+    """Return an expression as it is stored, with a nickname spelled out."""
     text = " ".join(cron.split())
     if not text.startswith("@"):
         return text

@@ -3,8 +3,7 @@
 A channel dials only when a call needs it, and looks its name up each time, so that a new address wins. If the
 lookup fails or hangs, it dials the last known addresses. Another machine may have them by now, so no call is
 sent there until the server has said who it is. TLS alone does not tell, because servers may share a
-certificate. An older server cannot tell either, so such a link is also given up once the name resolves
-elsewhere.
+certificate. Such a link is also given up once the name resolves elsewhere.
 """
 
 from __future__ import annotations

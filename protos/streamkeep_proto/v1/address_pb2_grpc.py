@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AddressServiceStub:
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
+    """Served by every listener of brokers and coordinators, without credentials.
     """
 
     def __init__(self, channel):
@@ -43,7 +43,7 @@ class AddressServiceStub:
 
 
 class AddressServiceServicer:
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
+    """Served by every listener of brokers and coordinators, without credentials.
     """
 
     def CheckAddress(self, request, context):
@@ -70,7 +70,7 @@ def add_AddressServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AddressService:
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED.
+    """Served by every listener of brokers and coordinators, without credentials.
     """
 
     @staticmethod

@@ -30,7 +30,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AddressServiceStub:
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED."""
+    """Served by every listener of brokers and coordinators, without credentials."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -41,14 +41,14 @@ class AddressServiceStub:
 
 @_typing.type_check_only
 class AddressServiceAsyncStub(AddressServiceStub):
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED."""
+    """Served by every listener of brokers and coordinators, without credentials."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CheckAddress: _aio.UnaryUnaryMultiCallable[_address_pb2.CheckAddressRequest, _address_pb2.CheckAddressResponse]  # type: ignore[assignment]
     """Tells a client that has dialed a name's last known address whether it has reached the wrong server."""
 
 class AddressServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by every listener of brokers and coordinators, without credentials. Servers before 0.7.0 answer UNIMPLEMENTED."""
+    """Served by every listener of brokers and coordinators, without credentials."""
 
     @_abc_1.abstractmethod
     def CheckAddress(

@@ -122,9 +122,9 @@ class WhoAmIResponse(_message.Message):
     mechanism: _builtins.str
     """"certificate", "scram", "oidc" or "anonymous"."""
     expires_ms: _builtins.int
-    """When the server stops accepting these credentials, in ms since 1970-01-01 UTC; 0 = never, or an older server."""
+    """When the server stops accepting these credentials, in ms since 1970-01-01 UTC; 0 = never."""
     is_expected_cluster: _builtins.bool
-    """Whether `expected_cluster_id` was given, and is the id of this server's cluster. An older server never sets it."""
+    """Whether `expected_cluster_id` was given, and is the id of this server's cluster."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The groups in the caller's token, as ACLs name them, such as "Group:oidc:sales". Sorted."""

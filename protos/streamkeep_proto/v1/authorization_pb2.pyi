@@ -81,7 +81,7 @@ class AlterUserRequest(_message.Message):
     """Validate the request and report the outcome without changing anything."""
     only_mechanism: _builtins.str
     """SCRAM-SHA-256 or SCRAM-SHA-512: change only this mechanism's verifier, and ignore `create`. A user exists while
-    they have a verifier. An older coordinator ignores this field, so check for feature level 11 first.
+    they have a verifier.
     """
     @_builtins.property
     def user(self) -> _metadata_pb2.UserRecord:
@@ -167,7 +167,7 @@ class ListUsersResponse(_message.Message):
 
     @_builtins.property
     def mechanisms(self) -> _containers.RepeatedCompositeFieldContainer[Global___UserMechanisms]:
-        """The mechanisms of each user, in the order of `names`. An older coordinator sends none."""
+        """The mechanisms of each user, in the order of `names`."""
 
     def __init__(
         self,
@@ -214,7 +214,7 @@ class UserMechanisms(_message.Message):
     PASSWORD_ID_FIELD_NUMBER: _builtins.int
     password_id: _builtins.bytes
     """16 bytes that identify one setting of the user's password, also in a copy. They depend only on the salts and the
-    iteration counts, and so reveal nothing about the password. An older coordinator sends none.
+    iteration counts, and so reveal nothing about the password.
     """
     @_builtins.property
     def iterations(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AccessServiceStub:
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry.
+    """Served by coordinators, like AdminService. Every request is safe to retry.
     """
 
     def __init__(self, channel):
@@ -83,7 +83,7 @@ class AccessServiceStub:
 
 
 class AccessServiceServicer:
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry.
+    """Served by coordinators, like AdminService. Every request is safe to retry.
     """
 
     def AlterUser(self, request, context):
@@ -101,14 +101,14 @@ class AccessServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ExportUsers(self, request, context):
-        """The users with their verifiers, without super users, a page at a time. From feature level 28 on.
+        """The users with their verifiers, without super users, a page at a time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ImportUsers(self, request, context):
-        """Stores exported users, but replaces only the verifiers that the request names. From feature level 28 on.
+        """Stores exported users, but replaces only the verifiers that the request names.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -206,7 +206,7 @@ def add_AccessServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AccessService:
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry.
+    """Served by coordinators, like AdminService. Every request is safe to retry.
     """
 
     @staticmethod

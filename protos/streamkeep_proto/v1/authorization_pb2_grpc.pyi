@@ -33,7 +33,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AccessServiceStub:
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry."""
+    """Served by coordinators, like AdminService. Every request is safe to retry."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -44,9 +44,9 @@ class AccessServiceStub:
     ListUsers: _grpc.UnaryUnaryMultiCallable[_authorization_pb2.ListUsersRequest, _authorization_pb2.ListUsersResponse]
     """The users that have a password."""
     ExportUsers: _grpc.UnaryUnaryMultiCallable[_authorization_pb2.ExportUsersRequest, _authorization_pb2.ExportUsersResponse]
-    """The users with their verifiers, without super users, a page at a time. From feature level 28 on."""
+    """The users with their verifiers, without super users, a page at a time."""
     ImportUsers: _grpc.UnaryUnaryMultiCallable[_authorization_pb2.ImportUsersRequest, _authorization_pb2.ImportUsersResponse]
-    """Stores exported users, but replaces only the verifiers that the request names. From feature level 28 on."""
+    """Stores exported users, but replaces only the verifiers that the request names."""
     AlterAcls: _grpc.UnaryUnaryMultiCallable[_authorization_pb2.AlterAclsRequest, _authorization_pb2.AlterAclsResponse]
     """Adds and removes ACLs atomically."""
     ListAcls: _grpc.UnaryUnaryMultiCallable[_authorization_pb2.ListAclsRequest, _authorization_pb2.ListAclsResponse]
@@ -60,7 +60,7 @@ class AccessServiceStub:
 
 @_typing.type_check_only
 class AccessServiceAsyncStub(AccessServiceStub):
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry."""
+    """Served by coordinators, like AdminService. Every request is safe to retry."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     AlterUser: _aio.UnaryUnaryMultiCallable[_authorization_pb2.AlterUserRequest, _authorization_pb2.AlterUserResponse]  # type: ignore[assignment]
@@ -68,9 +68,9 @@ class AccessServiceAsyncStub(AccessServiceStub):
     ListUsers: _aio.UnaryUnaryMultiCallable[_authorization_pb2.ListUsersRequest, _authorization_pb2.ListUsersResponse]  # type: ignore[assignment]
     """The users that have a password."""
     ExportUsers: _aio.UnaryUnaryMultiCallable[_authorization_pb2.ExportUsersRequest, _authorization_pb2.ExportUsersResponse]  # type: ignore[assignment]
-    """The users with their verifiers, without super users, a page at a time. From feature level 28 on."""
+    """The users with their verifiers, without super users, a page at a time."""
     ImportUsers: _aio.UnaryUnaryMultiCallable[_authorization_pb2.ImportUsersRequest, _authorization_pb2.ImportUsersResponse]  # type: ignore[assignment]
-    """Stores exported users, but replaces only the verifiers that the request names. From feature level 28 on."""
+    """Stores exported users, but replaces only the verifiers that the request names."""
     AlterAcls: _aio.UnaryUnaryMultiCallable[_authorization_pb2.AlterAclsRequest, _authorization_pb2.AlterAclsResponse]  # type: ignore[assignment]
     """Adds and removes ACLs atomically."""
     ListAcls: _aio.UnaryUnaryMultiCallable[_authorization_pb2.ListAclsRequest, _authorization_pb2.ListAclsResponse]  # type: ignore[assignment]
@@ -83,7 +83,7 @@ class AccessServiceAsyncStub(AccessServiceStub):
     """All quotas."""
 
 class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by coordinators, like AdminService. Changes require feature level 6. Every request is safe to retry."""
+    """Served by coordinators, like AdminService. Every request is safe to retry."""
 
     @_abc_1.abstractmethod
     def AlterUser(
@@ -107,7 +107,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _authorization_pb2.ExportUsersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_authorization_pb2.ExportUsersResponse, _abc.Awaitable[_authorization_pb2.ExportUsersResponse]]:
-        """The users with their verifiers, without super users, a page at a time. From feature level 28 on."""
+        """The users with their verifiers, without super users, a page at a time."""
 
     @_abc_1.abstractmethod
     def ImportUsers(
@@ -115,7 +115,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _authorization_pb2.ImportUsersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_authorization_pb2.ImportUsersResponse, _abc.Awaitable[_authorization_pb2.ImportUsersResponse]]:
-        """Stores exported users, but replaces only the verifiers that the request names. From feature level 28 on."""
+        """Stores exported users, but replaces only the verifiers that the request names."""
 
     @_abc_1.abstractmethod
     def AlterAcls(

@@ -103,7 +103,7 @@ class StoredBackup(_message.Message):
 
     @_builtins.property
     def export_acls(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
-        """The ACL rules for `export-users`. They are apart, because release 0.7.0 could not restore them."""
+        """The ACL rules for `export-users`. They are not among `acls`."""
 
     def __init__(
         self,

@@ -59,7 +59,7 @@ class GroupConfigServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AlterGroupConfigs(self, request, context):
-        """Changes those configs, all or none. Requires feature level 18.
+        """Changes those configs, all or none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -39,7 +39,7 @@ class GroupConfigServiceStub:
     DescribeGroupConfigs: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupConfigsRequest, _groups_pb2.DescribeGroupConfigsResponse]
     """Returns the configs that are set for a group name, whether or not the group exists."""
     AlterGroupConfigs: _grpc.UnaryUnaryMultiCallable[_groups_pb2.AlterGroupConfigsRequest, _groups_pb2.AlterGroupConfigsResponse]
-    """Changes those configs, all or none. Requires feature level 18."""
+    """Changes those configs, all or none."""
 
 @_typing.type_check_only
 class GroupConfigServiceAsyncStub(GroupConfigServiceStub):
@@ -49,7 +49,7 @@ class GroupConfigServiceAsyncStub(GroupConfigServiceStub):
     DescribeGroupConfigs: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupConfigsRequest, _groups_pb2.DescribeGroupConfigsResponse]  # type: ignore[assignment]
     """Returns the configs that are set for a group name, whether or not the group exists."""
     AlterGroupConfigs: _aio.UnaryUnaryMultiCallable[_groups_pb2.AlterGroupConfigsRequest, _groups_pb2.AlterGroupConfigsResponse]  # type: ignore[assignment]
-    """Changes those configs, all or none. Requires feature level 18."""
+    """Changes those configs, all or none."""
 
 class GroupConfigServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the group names that it hosts."""
@@ -68,6 +68,6 @@ class GroupConfigServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.AlterGroupConfigsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.AlterGroupConfigsResponse, _abc.Awaitable[_groups_pb2.AlterGroupConfigsResponse]]:
-        """Changes those configs, all or none. Requires feature level 18."""
+        """Changes those configs, all or none."""
 
 def add_GroupConfigServiceServicer_to_server(servicer: GroupConfigServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

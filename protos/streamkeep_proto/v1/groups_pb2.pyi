@@ -1238,9 +1238,9 @@ class ListGroupsRequest(_message.Message):
     limit: _builtins.int
     """The maximum number of groups to return; 0 = 10,000, which is also the upper limit."""
     share_group: _builtins.str
-    """Only the queues of this share group; empty = all groups. Requires feature level 18."""
+    """Only the queues of this share group; empty = all groups."""
     lists_configured: _builtins.bool
-    """List the names that have configs, instead of groups. Requires feature level 18."""
+    """List the names that have configs, instead of groups."""
     def __init__(
         self,
         *,
@@ -1333,7 +1333,7 @@ class GroupListing(_message.Message):
     share_group: _builtins.str
     """If this is a queue of a share group: that group, whose own protocol type is `share`."""
     empty_since_ms: _builtins.int
-    """When the last member left, in ms since 1970-01-01 UTC; 0 = it has members, never had one, or its host is older."""
+    """When the last member left, in ms since 1970-01-01 UTC; 0 = it has members, or never had one."""
     def __init__(
         self,
         *,
@@ -1854,7 +1854,7 @@ Global___DescribeGroupConfigsResponse: _TypeAlias = DescribeGroupConfigsResponse
 
 @_typing.final
 class ConfigSetter(_message.Message):
-    """The identity with which someone has set a share group's dead-letter configs. Requires feature level 20."""
+    """The identity with which someone has set a share group's dead-letter configs."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class MirrorServiceStub:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     def __init__(self, channel):
@@ -43,7 +43,7 @@ class MirrorServiceStub:
 
 
 class MirrorServiceServicer:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     def MirrorAppend(self, request_iterator, context):
@@ -74,7 +74,7 @@ def add_MirrorServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class MirrorService:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     @staticmethod

@@ -32,7 +32,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class MirrorServiceStub:
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -48,7 +48,7 @@ class MirrorServiceStub:
 
 @_typing.type_check_only
 class MirrorServiceAsyncStub(MirrorServiceStub):
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     MirrorAppend: _aio.StreamStreamMultiCallable[_mirroring_pb2.MirrorAppendRequest, _mirroring_pb2.MirrorAppendResponse]  # type: ignore[assignment]
@@ -60,7 +60,7 @@ class MirrorServiceAsyncStub(MirrorServiceStub):
     """
 
 class MirrorServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     @_abc_1.abstractmethod
     def MirrorAppend(

@@ -982,7 +982,7 @@ class MemberStatus(_message.Message):
     trouble: _builtins.str
     """A human-readable description of the member's latest problem; empty = none."""
     version: _builtins.str
-    """The member's version, such as 0.3.0; empty = it does not answer, or is older than that."""
+    """The member's version, such as 0.3.0; empty = it does not answer."""
     def __init__(
         self,
         *,

@@ -84,9 +84,7 @@ class RestorePoint(_message.Message):
 
     @_builtins.property
     def unread_groups(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """For a Kafka source: the groups that are left out because their offsets could not be read, each with the reason.
-        Also the share groups, if the request lacks `knows_share_groups`.
-        """
+        """For a Kafka source: the groups that are left out because their offsets could not be read, each with the reason."""
 
     @_builtins.property
     def configs(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupConfigs]:
@@ -367,7 +365,9 @@ class TakeRestorePointRequest(_message.Message):
     queue_state_bytes: _builtins.int
     """The largest state of one queue that is returned whole, in bytes; 0 = return no states."""
     knows_share_groups: _builtins.bool
-    """The caller selects a share group's queues by that group's name, and copies its configs."""
+    """The caller selects a share group's queues by that group's name, and copies its configs. Brokers of 0.8.0 look for
+    it.
+    """
     packed_queue_bytes: _builtins.int
     """The largest state of one queue, after compression, that is returned packed if it exceeds `queue_state_bytes`."""
     @_builtins.property
@@ -380,7 +380,7 @@ class TakeRestorePointRequest(_message.Message):
 
     @_builtins.property
     def exclude_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Groups to leave out although `groups` matches them, in the same form. Brokers before 0.2.0 ignore this."""
+        """Groups to leave out although `groups` matches them, in the same form."""
 
     @_builtins.property
     def known_pieces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class RestorePointServiceStub:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     def __init__(self, channel):
@@ -58,7 +58,7 @@ class RestorePointServiceStub:
 
 
 class RestorePointServiceServicer:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     def TakeRestorePoint(self, request, context):
@@ -121,7 +121,7 @@ def add_RestorePointServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class RestorePointService:
-    """Served by every broker from feature level 10 on.
+    """Served by every broker.
     """
 
     @staticmethod

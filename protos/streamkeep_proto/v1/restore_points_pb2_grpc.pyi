@@ -41,7 +41,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class RestorePointServiceStub:
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -58,7 +58,7 @@ class RestorePointServiceStub:
 
 @_typing.type_check_only
 class RestorePointServiceAsyncStub(RestorePointServiceStub):
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     TakeRestorePoint: _aio.UnaryUnaryMultiCallable[_restore_points_pb2.TakeRestorePointRequest, _restore_points_pb2.TakeRestorePointResponse]  # type: ignore[assignment]
@@ -71,7 +71,7 @@ class RestorePointServiceAsyncStub(RestorePointServiceStub):
     """Sent to group hosts by other brokers. Returns the offsets of all matching groups."""
 
 class RestorePointServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by every broker from feature level 10 on."""
+    """Served by every broker."""
 
     @_abc_1.abstractmethod
     def TakeRestorePoint(

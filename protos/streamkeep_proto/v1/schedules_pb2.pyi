@@ -165,7 +165,7 @@ class StoredSchedule(_message.Message):
 
     @_builtins.property
     def last_job(self) -> Global___JobPosition:
-        """Where the last job was stored. Only for a job with `merges_overlaps`, and not updated by workers of 0.7.0."""
+        """Where the last job was stored. Only for a job with `merges_overlaps`."""
 
     def __init__(
         self,

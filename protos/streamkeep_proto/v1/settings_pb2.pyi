@@ -113,7 +113,7 @@ class DescribedSetting(_message.Message):
     @_builtins.property
     def validity(self) -> Global___CertificateValidity:
         """For a listener's `tls_certificate_file` and `tls_ca_file`: the certificate in use from that file which is first due
-        for renewal. Absent if the listener has no such file, or if the server is older than 0.8.0.
+        for renewal. Absent if the listener has no such file.
         """
 
     def __init__(

@@ -204,8 +204,8 @@ class TierManifest(_message.Message):
     markers_end: _builtins.int
     """As in TierRecord."""
     base: _builtins.str
-    """An earlier manifest in the same folder that lists the objects before `objects`, and may have a base itself;
-    empty = none. From feature level 15 on.
+    """An earlier manifest in the same folder that lists the objects before `objects`, and may have a base itself; empty =
+    none.
     """
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierEntry]:
@@ -390,7 +390,7 @@ class DescribeUploadsResponse(_message.Message):
 
     @_builtins.property
     def followers(self) -> _containers.RepeatedCompositeFieldContainer[Global___FollowerTier]:
-        """Its other replicas of tiered partitions. Brokers before 0.7.0 report none."""
+        """Its other replicas of tiered partitions."""
 
     def __init__(
         self,

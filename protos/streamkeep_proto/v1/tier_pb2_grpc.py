@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class TierServiceStub:
-    """Served by every broker from feature level 14 on.
+    """Served by every broker.
     """
 
     def __init__(self, channel):
@@ -53,7 +53,7 @@ class TierServiceStub:
 
 
 class TierServiceServicer:
-    """Served by every broker from feature level 14 on.
+    """Served by every broker.
     """
 
     def DescribeUploads(self, request, context):
@@ -73,7 +73,7 @@ class TierServiceServicer:
 
     def RepairUploads(self, request, context):
         """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
-        repeats the request until every partition is done. Requires feature level 15.
+        repeats the request until every partition is done.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -106,7 +106,7 @@ def add_TierServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class TierService:
-    """Served by every broker from feature level 14 on.
+    """Served by every broker.
     """
 
     @staticmethod

@@ -33,7 +33,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class TierServiceStub:
-    """Served by every broker from feature level 14 on."""
+    """Served by every broker."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -47,12 +47,12 @@ class TierServiceStub:
     """
     RepairUploads: _grpc.UnaryUnaryMultiCallable[_tier_pb2.RepairUploadsRequest, _tier_pb2.RepairUploadsResponse]
     """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
-    repeats the request until every partition is done. Requires feature level 15.
+    repeats the request until every partition is done.
     """
 
 @_typing.type_check_only
 class TierServiceAsyncStub(TierServiceStub):
-    """Served by every broker from feature level 14 on."""
+    """Served by every broker."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     DescribeUploads: _aio.UnaryUnaryMultiCallable[_tier_pb2.DescribeUploadsRequest, _tier_pb2.DescribeUploadsResponse]  # type: ignore[assignment]
@@ -63,11 +63,11 @@ class TierServiceAsyncStub(TierServiceStub):
     """
     RepairUploads: _aio.UnaryUnaryMultiCallable[_tier_pb2.RepairUploadsRequest, _tier_pb2.RepairUploadsResponse]  # type: ignore[assignment]
     """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
-    repeats the request until every partition is done. Requires feature level 15.
+    repeats the request until every partition is done.
     """
 
 class TierServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by every broker from feature level 14 on."""
+    """Served by every broker."""
 
     @_abc_1.abstractmethod
     def DescribeUploads(
@@ -94,7 +94,7 @@ class TierServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_tier_pb2.RepairUploadsResponse, _abc.Awaitable[_tier_pb2.RepairUploadsResponse]]:
         """Asks the leader to replace the missing and damaged objects of partitions. It responds at once, and the caller
-        repeats the request until every partition is done. Requires feature level 15.
+        repeats the request until every partition is done.
         """
 
 def add_TierServiceServicer_to_server(servicer: TierServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -264,7 +264,7 @@ class TransactionRecord(_message.Message):
 
     @_builtins.property
     def kafka(self) -> Global___KafkaProducer:
-        """Present if the owner is a Kafka client. Needs feature level 9."""
+        """Present if the owner is a Kafka client."""
 
     def __init__(
         self,

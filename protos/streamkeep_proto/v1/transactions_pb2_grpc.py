@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class TransactionServiceStub:
-    """Served by every broker from feature level 5 on.
+    """Served by every broker.
     """
 
     def __init__(self, channel):
@@ -78,7 +78,7 @@ class TransactionServiceStub:
 
 
 class TransactionServiceServicer:
-    """Served by every broker from feature level 5 on.
+    """Served by every broker.
     """
 
     def InitTransactions(self, request, context):
@@ -190,7 +190,7 @@ def add_TransactionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class TransactionService:
-    """Served by every broker from feature level 5 on.
+    """Served by every broker.
     """
 
     @staticmethod

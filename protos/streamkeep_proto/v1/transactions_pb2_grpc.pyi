@@ -47,7 +47,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class TransactionServiceStub:
-    """Served by every broker from feature level 5 on."""
+    """Served by every broker."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -74,7 +74,7 @@ class TransactionServiceStub:
 
 @_typing.type_check_only
 class TransactionServiceAsyncStub(TransactionServiceStub):
-    """Served by every broker from feature level 5 on."""
+    """Served by every broker."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     InitTransactions: _aio.UnaryUnaryMultiCallable[_transactions_pb2.InitTransactionsRequest, _transactions_pb2.InitTransactionsResponse]  # type: ignore[assignment]
@@ -97,7 +97,7 @@ class TransactionServiceAsyncStub(TransactionServiceStub):
     """Sent to the host. Returns the state of one transactional id."""
 
 class TransactionServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Served by every broker from feature level 5 on."""
+    """Served by every broker."""
 
     @_abc_1.abstractmethod
     def InitTransactions(

@@ -3,7 +3,7 @@
 isort:skip_file
 What brokers measure about their links and disks, so that the active coordinator can find a sick machine.
 
-COMPATIBILITY. The rules of broker.proto apply. Brokers send none of this below feature level 19.
+COMPATIBILITY. The rules of broker.proto apply.
 """
 
 from collections import abc as _abc
@@ -57,7 +57,7 @@ class _LinkFailure:
 class _LinkFailureEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LinkFailure.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     LINK_FAILURE_UNSPECIFIED: _LinkFailure.ValueType  # 0
-    """The broker is too old to tell."""
+    """The cause is unknown."""
     LINK_SILENT: _LinkFailure.ValueType  # 1
     """Nothing comes back in time."""
     LINK_REFUSED: _LinkFailure.ValueType  # 2
@@ -71,7 +71,7 @@ class LinkFailure(_LinkFailure, metaclass=_LinkFailureEnumTypeWrapper):
     """Why a probe gets no answer."""
 
 LINK_FAILURE_UNSPECIFIED: LinkFailure.ValueType  # 0
-"""The broker is too old to tell."""
+"""The cause is unknown."""
 LINK_SILENT: LinkFailure.ValueType  # 1
 """Nothing comes back in time."""
 LINK_REFUSED: LinkFailure.ValueType  # 2

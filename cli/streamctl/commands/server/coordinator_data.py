@@ -122,8 +122,8 @@ def recover(
     so the latest metadata changes may be missing, and changes that were never acknowledged may appear. The
     cluster keeps its id and gets a new epoch. Coordinators of the old epoch are rejected, so that they cannot
     bring back conflicting decisions. Each partition then waits for its replicas and elects the longest log.
-    Brokers set aside the logs that the recovered metadata does not know. From feature level 17 on, topics
-    delete nothing by the recovered settings until you run `streamctl backup apply-retention`.
+    Brokers set aside the logs that the recovered metadata does not know. Topics delete nothing by the
+    recovered settings until you run `streamctl backup apply-retention`.
 
     If several coordinators are left, pick the one whose last entry has the highest term, and of those the
     highest index (`streamctl coordinator log dump` shows both). Start it, empty the directories of the

@@ -486,9 +486,7 @@ class Postpone(_message.Message):
     after_ms: _builtins.int
     """The delay."""
     pause_queue: _builtins.bool
-    """Also have the queue hand out no job to any worker for as long, up to an hour, as while a service is down.
-    A gateway of 0.7.0, or a cluster below feature level 25, only delays the job.
-    """
+    """Also have the queue hand out no job to any worker for as long, up to an hour, as while a service is down."""
     reason: _builtins.str
     """With `pause_queue`: what operators see as the cause."""
     def __init__(

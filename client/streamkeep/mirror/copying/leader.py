@@ -60,8 +60,6 @@ from streamkeep_common.errors import (
     ClusterMismatchError,
     InvalidSettingError,
     StreamkeepError,
-    UnknownSettingError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.findings import Severity, messages
 from streamkeep_common.tasks import AutoResetEvent, run_together
@@ -311,7 +309,7 @@ class Leader:
             return False
         try:
             await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed)
-        except (InvalidSettingError, UnknownSettingError, UnsupportedFeatureError):  # The comparison warns.
+        except InvalidSettingError:  # The comparison warns.
             self._no_bucket_until_s = self._clock.monotonic() + BUCKET_CHECK_S
             return False
         return True
