@@ -16,7 +16,7 @@ from streamkeep_broker.groups.queues.schedule import Schedule
 from streamkeep_broker.groups.queues.spans import Span
 from streamkeep_broker.groups.queues.state import Range
 from streamkeep_common.errors import GroupLoadingError
-from streamkeep_common.image.features import MIN_FEATURE_LEVEL
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, PackedQueue, QueuePiece
 

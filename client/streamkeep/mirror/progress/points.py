@@ -16,8 +16,8 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.progress.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.image.features import MIN_FEATURE_LEVEL
 from streamkeep_common.limits import KIB
+from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 from streamkeep_common.packed_queues import pack
 from streamkeep_common.share_groups import owning_group
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo

@@ -101,7 +101,7 @@ class TcpClientStream(StreamEnd[R], Generic[Q, R]):
         return self._greeting.is_set()
 
     async def _connect(self) -> None:
-        address, listener_id, tls, _ = self._endpoint
+        address, listener_id, tls = self._endpoint
         try:
             # TLS or the greeting shows whether a last known address still belongs to this server.
             found = await RESOLVER.resolve(host_of(address), or_last_known=bool(tls or listener_id))
