@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -215,9 +214,6 @@ def explain(invocation: Invocation, /, *, name: str) -> None:
     "--shift-by", type=int, metavar="N", help="Move forward by N offsets, or back if N is negative."
 )
 @click.option("--by-duration", metavar="DURATION", help="Reset to this long ago: 90s, 1h30m, 2d.")
-@click.option(
-    "--keep-unfinished", is_flag=True, help="For a queue: keep the unfinished jobs before the new offsets."
-)
 @yes_option
 @dry_run_option
 @cluster_options
@@ -230,7 +226,6 @@ def reset(
     names: tuple[str, ...],
     yes: bool,
     dry_run: bool,
-    keep_unfinished: bool,
     **target_options: Any,
 ) -> None:
     """Reset a group's offsets in the named partitions, or in all for which it has committed offsets.
@@ -243,8 +238,9 @@ def reset(
     The group must be empty, so stop its members first. An offset that is out of range is replaced by the
     nearest valid offset. If the group does not exist, it is created with these offsets.
 
-    A queue drops its unfinished jobs before the new offsets, and repeats the finished ones from there on. The
-    command counts both first. `--shift-by 0` leaves a queue's valid offsets and jobs alone.
+    A queue repeats its finished jobs from the new offsets on. It drops the unfinished ones before them only
+    if it moves forward, as with --to-latest. The command counts both first. `--shift-by 0` leaves a queue's
+    valid offsets and jobs alone.
     """
     from streamctl.connection import ask
     from streamctl.reports.group_resets import (
@@ -255,7 +251,7 @@ def reset(
         resets_table,
     )
 
-    target = replace(_reset_target(**target_options), keeps_unfinished=keep_unfinished)
+    target = _reset_target(**target_options)
     planned = ask(invocation, lambda cluster: plan_resets(cluster, name, names, target))
     if warning := jobs_warning(planned) or ask(
         invocation, lambda cluster: application_warning(cluster, name)

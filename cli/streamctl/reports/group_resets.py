@@ -12,7 +12,7 @@ from streamctl.reports.affected_jobs import Affected, affected_at, amount, unfin
 from streamctl.reports.groups import unknown_group
 from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
-from streamctl.selection.offset_grammar import Position
+from streamctl.selection.offset_grammar import Kind, Position
 from streamctl.selection.partition_offsets import (
     PartitionOffsets,
     check_offsets,
@@ -29,7 +29,6 @@ from streamkeep_common.topics import application_names
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,8 +37,11 @@ class Target:
 
     position: Position | None
     shift: int = 0
-    keeps_unfinished: bool = False
-    """Whether a queue keeps its unfinished jobs before the target."""
+
+    @property
+    def skips(self) -> bool:
+        """Whether the target says by itself that the reset moves forward."""
+        return self.shift > 0 if self.position is None else self.position.kind is Kind.END
 
     def resolve(self, offsets: PartitionOffsets, committed: int | None) -> int:
         """Return the offset to which to reset one partition, limited to its earliest and latest offsets."""
@@ -63,6 +65,8 @@ class Reset:
     end: int
     jobs: Affected | None = None
     """The jobs that a queue drops and repeats. It is None for other groups."""
+    kept: Affected | None = None
+    """For a rewind, the counts that include the unfinished jobs which stay."""
     method: Literal["commit", "rewind", "leave"] = "commit"
 
     def fields(self) -> dict[str, object]:
@@ -119,10 +123,12 @@ async def _with_jobs(cluster: Cluster, group: str, planned: list[Reset], target:
         queues = [await cluster.admin.describe_queue(group)]
     else:
         queues = await queues_of(cluster, group) if await names_share_group(cluster, group) else []
-    if target.keeps_unfinished and not queues:
-        raise CommandError(
-            f"group '{group}' is not a queue, so it has no unfinished jobs to keep", ExitCode.USAGE
-        )
+    read = {
+        TopicPartition(info.definition.topic, each.partition): each.read_offset
+        for info in queues
+        for each in info.partitions
+    }
+    is_forward = target.skips or _passes_only_unread(planned, read)
     changed: dict[Reset, Reset] = {}
     for info in queues:
         own = {
@@ -131,28 +137,41 @@ async def _with_jobs(cluster: Cluster, group: str, planned: list[Reset], target:
             if it.topic_partition.topic == info.definition.topic
         }
         jobs = await affected_at(cluster, info.queue, {number: each.after for number, each in own.items()})
-        changed |= {each: _in_queue(each, jobs[number], info, target) for number, each in own.items()}
+        for number, each in own.items():
+            read_offset = read.get(each.topic_partition, each.after)
+            changed[each] = _in_queue(each, jobs[number], read_offset, target, is_forward=is_forward)
     return [changed.get(each, each) for each in planned]
 
 
-def _in_queue(reset: Reset, jobs: Affected, info: QueueInfo, target: Target) -> Reset:
+def _passes_only_unread(planned: Sequence[Reset], read: Mapping[TopicPartition, int]) -> bool:
+    """Return whether the reset moves a queue past unread jobs, and back in no partition.
+
+    The committed offset cannot tell, because it stays at the oldest job that waits. All partitions are judged
+    together, because a rewind to a time finds the end of each that has had no job since.
+    """
+    moves = [each.after - read.get(each.topic_partition, each.after) for each in planned]
+    return min(moves) >= 0 and max(moves) > 0
+
+
+def _in_queue(reset: Reset, jobs: Affected, read_offset: int, target: Target, *, is_forward: bool) -> Reset:
     if target.position is None and not target.shift and (reset.before or 0) <= reset.end:
         # A commit would repeat the finished jobs. The queue passes deleted records by itself.
         return replace(reset, jobs=Affected(0, 0), method="leave")
-    if not target.keeps_unfinished:
+    if is_forward:
         return replace(reset, jobs=jobs)
-    read = (it.read_offset for it in info.partitions if it.partition == reset.topic_partition.partition)
-    return replace(reset, after=min([reset.after, *read]), jobs=jobs._replace(unfinished=0), method="rewind")
+    after = min(reset.after, read_offset)
+    return replace(reset, after=after, jobs=jobs._replace(unfinished=0), kept=jobs, method="rewind")
 
 
 def jobs_warning(planned: Sequence[Reset]) -> str:
-    """Return how many jobs the reset of a queue drops and repeats, or "" if there are none."""
+    """Return how many jobs the reset of a queue drops, keeps and repeats, or "" if there are none."""
     jobs, sentences = [each.jobs for each in planned if each.jobs], []
     if dropped := unfinished_amount(jobs):
         sentences.append(
-            f"The reset drops {dropped} before the new offsets, including any that are due later; "
-            "to keep them, use --keep-unfinished."
+            f"The reset drops {dropped} before the new offsets, including any that are due later."
         )
+    if kept := unfinished_amount([each.kept for each in planned if each.kept]):
+        sentences.append(f"The reset keeps {kept} before the new offsets, because it does not move forward.")
     qualifier = "about " if any(each.is_estimate for each in jobs) else "up to "
     if repeated := amount([each.finished for each in jobs], "finished job", qualifier):
         sentences.append(f"The reset runs {repeated} again.")

@@ -125,12 +125,12 @@ def _target(visit: Visit) -> Target:
     if shift:
         if not _SHIFT.fullmatch(shift):
             raise CommandError(f"the shift must be a whole number, not '{shift[:40]}'", ExitCode.USAGE)
-        return Target(None, int(shift), keeps_unfinished=bool(visit.text("keep")))
+        return Target(None, int(shift))
     wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
     refuse_far_future(wanted, position)
     if wanted.stop is not None:
         raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
-    return Target(wanted.start, keeps_unfinished=bool(visit.text("keep")))
+    return Target(wanted.start)
 
 
 def _names(visit: Visit, view: GroupView) -> list[str]:
