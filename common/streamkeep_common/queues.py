@@ -35,6 +35,10 @@ DUE_HEADER = "streamkeep.due"
 
 DEFAULT_MAX_FAILURES = 10
 DEFAULT_MAX_LOSSES = 5
+DEFAULT_SESSION_TIMEOUT_MS = 300_000
+"""A busy worker sends no heartbeats, and the connection of a dead one breaks, so its session is long."""
+CONFIRMATION_LASTS_S = 10.0
+"""How long a worker relies on an answered heartbeat. A host takes at least as long to miss a lost machine."""
 
 QUEUE_HEADER = "error.queue"
 """The header in which a dead letter names its queue."""

@@ -7,7 +7,7 @@ spec: # Without `replicas`, so that applying this file again does not undo KEDA'
   template:
     metadata: {labels: {app: billing}}
     spec:
-      terminationGracePeriodSeconds: 615 # The worker's close_timeout_ms, and 15 s to leave the queue.
+      terminationGracePeriodSeconds: 3600 # Longer than any job. A pod ends as soon as its running jobs have.
       shareProcessNamespace: true # As PID 1, a worker that is still starting would ignore SIGTERM.
       containers:
       - name: worker

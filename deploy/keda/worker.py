@@ -5,8 +5,6 @@ import time
 
 from streamkeep.blocking import Job, QueueConsumer
 
-LONGEST_JOB_MS = 600_000
-
 
 def bill(job: Job[bytes, bytes]) -> None:
     time.sleep(float(job.value or 0))  # Your work goes here.
@@ -14,5 +12,5 @@ def bill(job: Job[bytes, bytes]) -> None:
 
 
 bootstrap = os.environ["BOOTSTRAP"]
-with QueueConsumer(bootstrap, "invoices", queue="billing", close_timeout_ms=LONGEST_JOB_MS) as queue:
+with QueueConsumer(bootstrap, "invoices", queue="billing") as queue:
     queue.run(bill, concurrency=8)

@@ -72,9 +72,4 @@ def create_tables() -> None:
 def run_worker(*, until_empty: bool) -> None:
     """Write an invoice for each order."""
     with QueueConsumer(BOOTSTRAP, "shop-orders", queue="shop-billing") as queue:
-        queue.run(
-            bill,
-            concurrency=4,
-            around=lambda _job: app.app_context(),
-            until="empty" if until_empty else None,
-        )
+        queue.run(bill, concurrency=4, until="empty" if until_empty else None)

@@ -93,13 +93,16 @@ def test_a_coroutine_that_would_run_outside_of_the_hook_fails_its_job(stage, tmp
     assert (stage.letters(), list(tmp_path.iterdir())) == ({"job": "TypeError"}, [])
 
 
-@pytest.mark.parametrize("has_hook", [False, True])
-def test_jobs_that_would_share_a_context_of_flask_cause_one_warning(stage, caplog, has_hook):
-    app = flask.Flask(__name__)
+@pytest.mark.parametrize("source", ["run", "initializer", "child"])
+@pytest.mark.parametrize("handler", [programs.use_flask, programs.use_flask_later])
+def test_each_job_gets_an_application_context_of_flask_instead_of_sharing_one(stage, handler, source):
     stage.send([b"1", b"2"])
-    with app.app_context():
-        run(stage, programs.nothing, around=(lambda job: app.app_context()) if has_hook else None)
-    assert caplog.text.count("share one application context") == (0 if has_hook else 1)
+    if source == "run":
+        with flask.Flask(__name__).app_context():
+            run(stage, handler, around=nullcontext)
+    else:
+        run(stage, handler, initializer=programs.enter_flask, processes=1 if source == "child" else None)
+    assert stage.describe().acknowledged == 2
 
 
 # --- children ---

@@ -119,7 +119,7 @@ class HandMember:
         self.request = join
         self.responses: list[MemberResponse] = []
         self.ended: StreamkeepError | None = None
-        self.is_over = False
+        self.is_over = self.is_quiet = False
         self.epoch = 0
         self.owned: list[Partition] = []
 
@@ -135,6 +135,9 @@ class HandMember:
         if not self.is_over:
             self.is_over, self.ended = True, error
             self.world.on_ended(self, error)
+
+    def wait_for_worker(self) -> None:
+        pass
 
     # --- what it does ---
 

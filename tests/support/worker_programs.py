@@ -109,3 +109,19 @@ if __name__ == "__main__":
     else:
         with blocking.QueueConsumer(bootstrap, name, queue=name) as queue:
             queue.run(wait_for_file, processes=1, until="empty" if kind == "bounded" else None)
+
+
+def enter_flask():
+    import flask
+
+    flask.Flask(__name__).app_context().push()
+
+
+def use_flask(job):
+    import flask
+
+    assert flask.g.setdefault("job", job.id) == job.id
+
+
+async def use_flask_later(job):
+    use_flask(job)

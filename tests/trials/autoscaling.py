@@ -24,7 +24,7 @@ from tests.unit.deploy.keda import EXAMPLES, NAMESPACE, container_of, example, q
 QUEUE, GROUP = "billing", "audit"
 LATER_S = 100
 LONG_JOB_S = 60
-"""Beyond the default `close_timeout_ms`, also after a failover."""
+"""Beyond Kubernetes' default grace period, also after a failover."""
 CONCURRENCY = 8
 
 

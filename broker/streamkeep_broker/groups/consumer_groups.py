@@ -12,6 +12,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
+from math import inf
 
 from streamkeep_broker.groups.assignment import is_outdated, rebalance, release
 from streamkeep_broker.groups.describe import make_assignment
@@ -27,7 +28,7 @@ from streamkeep_broker.groups.membership import (
 )
 from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.pending_offsets import blocking_transactions
-from streamkeep_broker.groups.presence import MemberStream, Presence
+from streamkeep_broker.groups.presence import WORKER_QUIET_S, WORKER_RECONNECT_S, MemberStream, Presence
 from streamkeep_broker.groups.records import Change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
@@ -36,6 +37,7 @@ from streamkeep_common.errors import (
     UnavailableError,
     UnknownMemberError,
 )
+from streamkeep_common.queues import CONFIRMATION_LASTS_S
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.groups_pb2 import (
     JoinAccepted,
@@ -87,12 +89,15 @@ class ConsumerGroups:
 
         Members get their session timeout to reconnect, plus the time (`GroupEnvironment.takeover_s`) for
         which the previous group host may not know that it was replaced, and may still answer
-        heartbeats.
+        heartbeats. A queue's workers get WORKER_RECONNECT_S at most, unless the takeover leaves too little.
         """
-        now_s = self._clock.monotonic() + self._environment.takeover_s()
+        now_s = self._clock.monotonic()
+        replaced_s = now_s + self._environment.takeover_s()
+        workers_by_s = max(now_s + WORKER_RECONNECT_S, replaced_s + CONFIRMATION_LASTS_S)
         for group in self._store.groups:
+            reconnect_by_s = inf if group.queue is None else workers_by_s
             for member_id in group.members:
-                self.presences[group.name, member_id] = Presence(now_s)
+                self.presences[group.name, member_id] = Presence(replaced_s, reconnect_by_s)
         self.topics_changed()
 
     def stop(self, error: StreamkeepError) -> None:
@@ -242,15 +247,21 @@ class ConsumerGroups:
     def _check_member(self, group_name: str, member_id: str) -> None:
         """Remove the member if its session has expired.
 
-        Otherwise, store any release of partitions that the member has reported but that is not stored yet.
+        Otherwise, wait for a quiet worker, and store any release of partitions that is not stored yet.
         """
         presence, group = self.presences.get((group_name, member_id)), self._store.groups.get(group_name)
         if presence is None or group is None:
             return
         member = group.members[member_id]
         presence.timeout_s = member.about.session_timeout_ms / 1000
-        reason = presence.removal_reason(member, self._clock.monotonic(), self._environment.grace_ms / 1000)
+        if group.queue is not None:
+            presence.timeout_s = min(presence.timeout_s, WORKER_QUIET_S)
+        now_s = self._clock.monotonic()
+        reason = presence.removal_reason(member, now_s, self._environment.grace_ms / 1000)
         if reason is None:
+            is_quiet_worker = group.queue is not None and now_s >= presence.last_seen_s + WORKER_QUIET_S
+            if is_quiet_worker and presence.stream is not None:
+                presence.stream.wait_for_worker()
             if released := presence.released(member):
                 self._try(
                     partial(self.release, group, member, released), f"release partitions in {group_name}"

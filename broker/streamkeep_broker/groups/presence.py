@@ -4,16 +4,22 @@ Times are monotonic, in seconds. This module performs no I/O.
 """
 
 # After a coordinator change, every member gets a full session timeout to reconnect. The timeout is extended
-# by the time for which the old coordinator may have kept answering heartbeats.
+# by the time for which the old coordinator may have kept answering heartbeats. A queue's worker gets at most
+# WORKER_RECONNECT_S, because only an open connection shows that a worker with a long session is merely busy.
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from math import inf
 from typing import Protocol
 
 from streamkeep_broker.groups.group import Member, Partition
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, SILENT, LeaveReason, MemberHeartbeat, MemberResponse
+
+WORKER_RECONNECT_S = 30.0
+WORKER_QUIET_S = 4.0
+"""A queue's worker that is silent for this long has missed a heartbeat, so it is busy, frozen or cut off."""
 
 
 class MemberStream(Protocol):
@@ -32,6 +38,10 @@ class MemberStream(Protocol):
         """End the session with `error`, or with None if the member left."""
         ...
 
+    def wait_for_worker(self) -> None:
+        """Keep the connection to a quiet worker while its machine answers. Call this at each tick."""
+        ...
+
 
 class Presence:
     """The session state of one group member."""
@@ -45,16 +55,19 @@ class Presence:
         "broken_at_s",
         "last_seen_s",
         "processing_since_s",
+        "reconnect_by_s",
         "releasing_since_s",
         "stream",
         "timeout_s",
     )
 
-    def __init__(self, now_s: float) -> None:
+    def __init__(self, now_s: float, reconnect_by_s: float = inf) -> None:
+        self.reconnect_by_s = reconnect_by_s
+        """When the member is removed if it has not found this host yet, even if its session lasts longer."""
         self.stream: MemberStream | None = None
         self.last_seen_s = now_s
         self.timeout_s = 0.0
-        """A copy of the member's session timeout for `needs_check`, or 0 if that may have changed."""
+        """The silence after which the member `needs_check`, or 0 if its session timeout may have changed."""
         self.broken_at_s: float | None = None
         """When the member's stream broke.
 
@@ -78,6 +91,7 @@ class Presence:
     def connect(self, stream: MemberStream, now_s: float) -> None:
         """Attach a new stream and forget the assignments sent on the previous one."""
         self.stream, self.broken_at_s, self.last_seen_s = stream, None, now_s
+        self.reconnect_by_s = inf
         self._listed, self._owned_number, self._last_sent = 0, 0, None
         self._omitted.clear()
 
@@ -96,7 +110,7 @@ class Presence:
 
     def removal_reason(self, member: Member, now_s: float, grace_s: float) -> LeaveReason.ValueType | None:
         """Return the reason to remove the member, or None if its session is alive."""
-        if now_s >= self.last_seen_s + member.about.session_timeout_ms / 1000:
+        if now_s >= min(self.last_seen_s + member.about.session_timeout_ms / 1000, self.reconnect_by_s):
             return SILENT
         if (
             self.broken_at_s is not None

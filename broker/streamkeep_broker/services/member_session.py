@@ -21,7 +21,7 @@ from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import ServerStream
 from streamkeep_common.seams.receiving import receive_each
-from streamkeep_common.seams.sending import sender_at_once
+from streamkeep_common.seams.sending import sender_at_once, waiter_for_client
 from streamkeep_common.tasks import AutoResetEvent, run_halves
 from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, SHUTTING_DOWN
 from streamkeep_proto.v1.groups_pb2 import (
@@ -66,6 +66,10 @@ class MemberSession:
         self._stream = stream
         self._sender = ResponseSender(stream)
         self._send_at_once = sender_at_once(stream)
+        self._wait_for_client = waiter_for_client(stream)
+        self.is_quiet = False
+        """Whether the member is a queue's worker that has missed a heartbeat, and has sent nothing since."""
+        self._is_sending = False
         self._shard: GroupShard | None = None
         self._group = ""
         self._member_id = ""
@@ -118,6 +122,14 @@ class MemberSession:
         self.send(MemberResponse(ended=SessionEnded(error=None if error is None else to_proto(error))))
         self._is_over = True
 
+    def wait_for_worker(self) -> None:
+        self.is_quiet = True
+        self._wait_for_client()
+        if self._is_sending:
+            self._sender.keep_waiting()
+        else:  # A proxy would close a connection that is idle.
+            self.send(MemberResponse())
+
     async def _write(self) -> None:
         while self._responses or not self._is_over:
             if not self._responses:
@@ -126,9 +138,11 @@ class MemberSession:
             response, on_gone = self._responses.popleft()
             if response.ended.HasField("error"):  # The metadata may name the new leader by now.
                 self._host.add_leader_hint(self._group, response.ended.error)
+            self._is_sending = True
             try:
                 await self._sender.send(response)
             finally:
+                self._is_sending = False
                 if on_gone is not None:
                     on_gone()
 
@@ -209,6 +223,9 @@ class MemberSession:
         if shard is None:
             raise InvalidRequestError("a session must begin with `join`")
         shard.consumers.renew_session(*member)
+        if self.is_quiet:
+            self.is_quiet = False
+            shard.queues.find(self._group).wake()
         if request.HasField("subscription"):
             shard.consumers.subscribe(*member, request.subscription, self._stream.info.groups)
         for commit in request.commits:

@@ -45,6 +45,10 @@ class ResponseSender(Generic[R]):
         await self._stream.send(message)
         self._timeout.pause()
 
+    def keep_waiting(self) -> None:
+        """Give the client its full time again for the call of `send` that is in progress."""
+        self._timeout.restart(UNREAD_ANSWERS_S)
+
 
 class OpenStream(Protocol):
     """One client's open produce, fetch or replication stream, as `StreamService` sees it."""

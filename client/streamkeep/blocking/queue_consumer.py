@@ -25,7 +25,7 @@ from streamkeep.queues.together import JointRun
 from streamkeep.schedules.schedule import Schedule
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
+from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, DEFAULT_SESSION_TIMEOUT_MS
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -98,7 +98,7 @@ class QueueConsumer(Handle, Generic[K, V]):
     """A worker that takes jobs from a work queue. The arguments are those of `streamkeep.QueueConsumer`.
 
     Use it in a `with` statement, or call `close`. Heartbeats are sent in the background, so a job may take
-    any time unless `max_processing_ms` is set. They need the GIL, so give CPU-bound work to `processes`.
+    any time unless `max_processing_ms` is set.
     """
 
     def __init__(
@@ -117,8 +117,8 @@ class QueueConsumer(Handle, Generic[K, V]):
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
-        close_timeout_ms: int = 25_000,
-        session_timeout_ms: int | None = None,
+        close_timeout_ms: int | None = None,
+        session_timeout_ms: int | None = DEFAULT_SESSION_TIMEOUT_MS,
         tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
@@ -167,8 +167,9 @@ class QueueConsumer(Handle, Generic[K, V]):
         """Call `handler` for each job, in `concurrency` threads, until `stop` is called.
 
         A job is acknowledged when its handler returns, and retried with backoff if it raises. In the main
-        thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. A second
-        signal has its usual effect. A run with `until` that a signal cuts short raises StoppedError.
+        thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. The running
+        jobs then finish. A second signal has its usual effect, and so cuts them off. A run with `until` that
+        a signal cuts short raises StoppedError.
 
         A running thread cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
         worker's lease on the job ends, if the handler exceeds `max_processing_ms`, or if it is still running

@@ -56,7 +56,7 @@ class Membership:
         self._given: dict[TopicPartition, AssignedPartition] = {}
         self._assignment = 0
         self._session_timeout_s = self._grace_s = 0.0
-        self._acknowledged_s = NEVER
+        self.acknowledged_s = NEVER
         """When the member sent the latest heartbeat or join that the group's host has answered."""
         self._broken_s: float | None = None
         self._is_over = False
@@ -82,7 +82,7 @@ class Membership:
         self._session_timeout_s = answer.session_timeout_ms / 1_000
         self._grace_s = answer.grace_ms / 1_000
         self.heartbeat_interval_s = answer.heartbeat_interval_ms / 1_000
-        self._acknowledged_s = max(self._acknowledged_s, self._joined_s)
+        self.acknowledged_s = max(self.acknowledged_s, self._joined_s)
         self._broken_s = None
 
     def broken(self, now_s: float) -> None:
@@ -107,7 +107,7 @@ class Membership:
     def on_heartbeat_response(self, heartbeat: int) -> None:
         """Record the response to a heartbeat, which also confirms the earlier ones."""
         for number in [each for each in self._heartbeats if each <= heartbeat]:
-            self._acknowledged_s = max(self._acknowledged_s, self._heartbeats.pop(number))
+            self.acknowledged_s = max(self.acknowledged_s, self._heartbeats.pop(number))
 
     @property
     def expires_s(self) -> float:
@@ -122,7 +122,7 @@ class Membership:
     @property
     def session_expires_s(self) -> float:
         """Return the time after which the group's broker may remove this member for missing heartbeats."""
-        return self._acknowledged_s + self._session_timeout_s
+        return self.acknowledged_s + self._session_timeout_s
 
     # --- partitions ---
 

@@ -19,7 +19,7 @@ from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.queues.handlers import HandlerPool, check_handler
 from streamkeep.queues.hooks import Around, Initializer
-from streamkeep.queues.idleness import QUIET_S, Idleness
+from streamkeep.queues.idleness import is_idle
 from streamkeep.queues.interceptors import ChildInterceptor, JobInterceptor
 from streamkeep.queues.jobs import Job, Jobs
 from streamkeep.queues.member import QueueMember
@@ -32,7 +32,12 @@ from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import ClosedError, StoppedError, StreamkeepError
-from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, queue_definition
+from streamkeep_common.queues import (
+    DEFAULT_MAX_FAILURES,
+    DEFAULT_MAX_LOSSES,
+    DEFAULT_SESSION_TIMEOUT_MS,
+    queue_definition,
+)
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 from streamkeep_common.tasks import start_task
@@ -69,9 +74,10 @@ class QueueConsumer(Generic[K, V]):
                     a handler that runs for longer is cancelled, and its job fails (default: no limit).
     close_timeout_ms
                     how long running handlers may continue after `stop`, and the worker waits for a broker to
-                    store their outcomes (default 25000).
+                    store their outcomes (default: no limit for the handlers, and five minutes for a broker).
     session_timeout_ms
-                    a silent worker loses its jobs after this long (default: the broker's setting, 10000).
+                    a worker that is connected but silent, as while it holds the GIL, loses its jobs after
+                    this long (default 300000). None stands for the broker's `group_session_timeout_ms`.
     tracebacks      whether a dead letter has its exception's traceback (default True).
     client_id       the name that operators see (default: the name of the program).
     interceptors    `JobInterceptor`s around each call of `run`'s handler, such as `otel.TracingWorker`.
@@ -99,8 +105,8 @@ class QueueConsumer(Generic[K, V]):
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
-        close_timeout_ms: int = 25_000,
-        session_timeout_ms: int | None = None,
+        close_timeout_ms: int | None = None,
+        session_timeout_ms: int | None = DEFAULT_SESSION_TIMEOUT_MS,
         tracebacks: bool = True,
         client_id: str = "",
         interceptors: Sequence[JobInterceptor] = (),
@@ -131,7 +137,7 @@ class QueueConsumer(Generic[K, V]):
             self._scheduler = Scheduler(self._member, topic, schedules, RecordEncoder(*self._serializers))
         self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
-        self._has_run, self._stop_cause, self._idleness = False, StopCause(), Idleness()
+        self._has_run, self._stop_cause = False, StopCause()
 
     async def __aenter__(self) -> Self:
         try:
@@ -149,9 +155,8 @@ class QueueConsumer(Generic[K, V]):
     async def start(self) -> None:
         """Join the queue, and create it if it does not exist. `async with`, `run` and `take` call this.
 
-        Raises UnknownTopicError if the topic does not exist, and UnsupportedFeatureError if the cluster is
-        below feature level 8. Raises InconsistentGroupProtocolError if the queue exists with another
-        definition, or if its name belongs to a consumer group.
+        Raises UnknownTopicError if the topic does not exist. Raises InconsistentGroupProtocolError if the
+        queue exists with another definition, or if its name belongs to a consumer group.
         """
         async with self._starting:
             if self._closing is not None:
@@ -196,10 +201,10 @@ class QueueConsumer(Generic[K, V]):
                         runs, and acts like a `with` statement around its call, so its exceptions fail the
                         job. For a coroutine function it may be an async one.
 
-        The call continues through broker failures, but raises an error if the topic is deleted or access is
-        revoked. If the worker can do no more work, as when all its threads are stuck or the handler's pool
-        is broken, it closes the consumer and raises the reason. A consumer that has been stopped cannot run
-        again, and raises StoppedError.
+        The call continues through broker failures, but raises an error if the topic or the queue is deleted,
+        or access is revoked. If the worker can do no more work, as when all its threads are stuck or the
+        handler's pool is broken, it closes the consumer and raises the reason. A consumer that has been
+        stopped cannot run again, and raises StoppedError.
         """
         options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
         with self._stop_cause.watching(is_bounded=bool(until)) as was_signalled:
@@ -270,15 +275,9 @@ class QueueConsumer(Generic[K, V]):
         client, queue = self._client, self._member.queue
         info = await describe_queue(client, queue)
         ends = await offsets_of(client, partitions, "latest", "read_uncommitted")
-        if not self._idleness.observe(info, [each.offset for each in ends], client.clock.monotonic()):
-            return not info.waiting and await is_empty(client, queue, partitions)
-        if self._idleness.is_presumed:
-            message = (
-                "the broker of queue '%s' has handed out no job for %g s, but is too old to report due jobs, "
-                "so the worker cannot confirm that all %d waiting jobs are due later; upgrade the brokers"
-            )
-            self._member.log(message, queue, QUIET_S, info.waiting)
-        return True
+        if is_idle(info, [each.offset for each in ends]):
+            return True
+        return not info.waiting and await is_empty(client, queue, partitions)
 
     def metrics(self) -> QueueMetrics:
         """Return a snapshot of this worker's counters."""
@@ -308,8 +307,8 @@ class QueueConsumer(Generic[K, V]):
             raise RuntimeError("this queue consumer is already running a handler")
 
     def stop(self) -> None:
-        """Stop taking jobs. `run` returns once its handlers have finished, or cancels them after
-        `close_timeout_ms`. You can call this from a handler, or pass it to `loop.add_signal_handler`.
+        """Stop taking jobs. `run` returns once its handlers have finished, or any `close_timeout_ms` has
+        passed. You can call this from a handler, or pass it to `loop.add_signal_handler`.
         """
         self._stop_cause.note_stop()
         self._member.stop()

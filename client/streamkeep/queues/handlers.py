@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from streamkeep.queues.contexts import in_context
 from streamkeep.queues.demand import YIELD_S
-from streamkeep.queues.hooks import initialize, initialize_on_loop, surrounded, warn_of_shared_state
+from streamkeep.queues.hooks import initialize, initialize_on_loop, surrounded, with_own_app_context
 from streamkeep.queues.interceptors import JobInterceptor, intercepted
 from streamkeep.queues.jobs import AnyJob, Postpone, Reject, Retry, state_of
 from streamkeep.queues.member import QueueMember
@@ -96,7 +96,7 @@ class HandlerPool:
         self._yielded_s = 0.0
 
     async def run(self, is_done: Callable[[], Awaitable[bool]] | None = None) -> None:
-        """Handle jobs until the member stops, and then give the running handlers time to finish.
+        """Handle jobs until the member stops, and then let the running handlers finish.
 
         With `is_done`, also return once the worker is idle and that function confirms it for the queue.
         """
@@ -114,16 +114,29 @@ class HandlerPool:
                 self._start(slot)
             waits += [start_task(member.stopped.wait()), start_task(self._watch(is_done))]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-            overdue_s = member.client.clock.monotonic() - CANCEL_TIMEOUT_S
-            busy = [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
-            if busy and member.failure is None:
-                await asyncio.wait(busy, timeout=member.options.close_timeout_ms / 1_000)
-                member.warn_of_unfinished()
+            await self._let_handlers_finish()
         finally:
             for each in waits:
                 each.cancel()
             await self._cancel_all()
             await cancel_and_wait(*waits)
+
+    async def _let_handlers_finish(self) -> None:
+        member, limit_ms = self._member, self._member.options.close_timeout_ms
+        if busy := self._busy_tasks():
+            member.announce_stop(len(busy))
+        try:
+            async with asyncio.timeout(None if limit_ms is None else limit_ms / 1_000):
+                while member.failure is None and (busy := self._busy_tasks()):
+                    await asyncio.wait(busy, timeout=WATCH_S)
+        except TimeoutError:
+            member.warn_of_unfinished()
+
+    def _busy_tasks(self) -> list[asyncio.Task[None]]:
+        """Return the tasks that run a handler, except those that have ignored `max_processing_ms`."""
+        grace_s = CANCEL_TIMEOUT_S + 2 * WATCH_S  # By then, `_watch` has failed their jobs.
+        overdue_s = self._member.client.clock.monotonic() - grace_s
+        return [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
 
     async def _initialize(self) -> None:
         """Call the initializer in each handler's thread, or once on the event loop for coroutines."""
@@ -137,8 +150,7 @@ class HandlerPool:
         if (initializer := self._options.initializer) is not None:
             groups = [self._slots] if self._is_async else [[each] for each in self._slots]
             await self._member.unless_stopped(run_together(*(prepare(initializer, each) for each in groups)))
-        if self._options.around is None:
-            warn_of_shared_state(self._slots[0].context)
+        self._handler = with_own_app_context(self._handler, self._slots[0].context)
 
     def _start(self, slot: _Slot) -> None:
         task = start_task(self._work(slot), name=f"streamkeep-queue-{self._member.queue}")

@@ -83,11 +83,12 @@ def warn_of_django_test() -> None:
         )
 
 
-def warn_of_shared_state(context: Context) -> None:
-    """Warn if jobs that start with copies of `context` would share an application context of Flask."""
-    has_app_context = getattr(sys.modules.get("flask"), "has_app_context", None)
-    if has_app_context is not None and context.copy().run(has_app_context):
-        _logger.warning(
-            "all jobs share one application context of Flask, and so `g` and the database session, in which "
-            "one job can commit the changes of another; pass around=lambda job: app.app_context() to run()"
-        )
+def with_own_app_context(handler: Handler, context: Context) -> Handler:
+    """Give each job a new application context of Flask, if jobs would inherit one from `context`.
+
+    That holds `g` and the database session, in which one job could commit the abandoned changes of another.
+    """
+    flask: Any = sys.modules.get("flask")
+    if flask is None or not context.copy().run(flask.has_app_context):
+        return handler
+    return surrounded(handler, lambda _job: flask.current_app.app_context())

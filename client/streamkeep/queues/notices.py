@@ -118,12 +118,16 @@ class Notices:
                 self._queue,
             )
 
-    def cut_short(self, jobs: Sequence[AnyJob], timeout_ms: int) -> None:
+    def stopping(self, running_count: int) -> None:
+        message = "the worker of queue '%s' is stopping, and first finishes its running jobs (%d)"
+        _logger.info(message, self._queue, running_count)
+
+    def cut_short(self, jobs: Sequence[AnyJob], timeout_ms: int | None) -> None:
         """Warn that a worker that is stopping has no more time for these running jobs."""
         named = [f"offset {job.offset} of {job.topic}-{job.partition}" for job in jobs[:MAX_NAMED]]
         _logger.warning(
             "the worker of queue '%s' is stopping, and %s not finished within close_timeout_ms=%d, and will "
-            "run again: %s; raise that limit (--close-timeout in `streamctl queue work`) to your longest job",
+            "run again: %s; without that limit (--close-timeout in `streamctl queue work`), it would wait",
             self._queue,
             "1 job has" if len(jobs) == 1 else f"{len(jobs)} jobs have",
             timeout_ms,

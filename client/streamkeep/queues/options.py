@@ -31,7 +31,7 @@ class QueueOptions:
     backoff_ms: int
     max_backoff_ms: int
     max_processing_ms: int | None
-    close_timeout_ms: int
+    close_timeout_ms: int | None
     session_timeout_ms: int | None
     client_id: str
     tracebacks: bool = True
@@ -43,8 +43,10 @@ class QueueOptions:
         for name in ("max_processing_ms", "session_timeout_ms"):
             if getattr(self, name) is not None:
                 object.__setattr__(self, name, whole_ms(name, getattr(self, name), 1, 2**31 - 1))
-        for name in ("backoff_ms", "max_backoff_ms", "close_timeout_ms"):
+        for name in ("backoff_ms", "max_backoff_ms"):
             object.__setattr__(self, name, whole_ms(name, getattr(self, name)))
+        if self.close_timeout_ms is not None:
+            object.__setattr__(self, "close_timeout_ms", whole_ms("close_timeout_ms", self.close_timeout_ms))
 
     def backoff_after_ms(self, failures: int, chance: float) -> int:
         """Return the retry delay for a job with `failures` earlier failures. `chance` is a random number from

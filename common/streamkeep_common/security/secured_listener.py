@@ -26,7 +26,7 @@ from streamkeep_common.seams import (
 from streamkeep_common.seams.network import ANONYMOUS, Connection, StreamHandler, UnaryHandler
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.receiving import receive_each
-from streamkeep_common.seams.sending import sender_at_once
+from streamkeep_common.seams.sending import sender_at_once, waiter_for_client
 from streamkeep_common.seams.tls.accepting import RELAYED_DESCRIPTORS, ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.pending import PendingConnections
@@ -216,6 +216,7 @@ class _AuthenticatedStream:
         self.receive_each = partial(receive_each, stream)
         self.send = stream.send
         self.send_at_once = sender_at_once(stream)
+        self.wait_for_client = waiter_for_client(stream)
 
 
 def _attempted_mechanism(info: CallInfo) -> str:

@@ -13,6 +13,8 @@ them. Queues require feature level 8.
    lease is stored before it is sent, and lasts until the member settles the record or is removed from the group.
 4. The member numbers its settlements from 1. The host applies each once, in order, and answers with `settled`
    when it is stored. Offsets that the member does not hold are ignored.
+5. A member that has sent nothing for 4 s gets empty responses instead of leases, until it sends again.
+6. A new host removes the members that have not joined it within 30 s, even if their sessions last longer.
 
 In this file, partition -1 stands for partition 0 of the queue's dead-letter topic.
 
@@ -86,8 +88,13 @@ class JoinQueue(_message.Message):
     DEFINITION_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     EARLIER_LETTERS_FIELD_NUMBER: _builtins.int
+    MUST_EXIST_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic, 16 bytes."""
+    must_exist: _builtins.bool
+    """Set by a worker that has been a member before. If the queue has been deleted since, the join fails with
+    UNKNOWN_GROUP instead of creating it. Hosts of 0.8.0 ignore this.
+    """
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """Must equal the definition of an existing queue."""
@@ -104,10 +111,11 @@ class JoinQueue(_message.Message):
         definition: Global___QueueDefinition | None = ...,
         topic_id: _builtins.bytes = ...,
         earlier_letters: Global___DeadLetterEnd | None = ...,
+        must_exist: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "earlier_letters", b"earlier_letters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "earlier_letters", b"earlier_letters", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "earlier_letters", b"earlier_letters", "must_exist", b"must_exist", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

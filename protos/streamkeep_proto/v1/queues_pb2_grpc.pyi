@@ -13,6 +13,8 @@ them. Queues require feature level 8.
    lease is stored before it is sent, and lasts until the member settles the record or is removed from the group.
 4. The member numbers its settlements from 1. The host applies each once, in order, and answers with `settled`
    when it is stored. Offsets that the member does not hold are ignored.
+5. A member that has sent nothing for 4 s gets empty responses instead of leases, until it sends again.
+6. A new host removes the members that have not joined it within 30 s, even if their sessions last longer.
 
 In this file, partition -1 stands for partition 0 of the queue's dead-letter topic.
 

@@ -1,7 +1,6 @@
 """KEDA's published schemas accept the examples in deploy/keda, and promtool evaluates their queries."""
 
 import json
-import re
 
 import jsonschema
 import kubernetes_validate
@@ -67,10 +66,10 @@ def test_kubernetes_accepts_the_deployment_that_is_scaled(name):
     assert scaled["spec"]["scaleTargetRef"]["name"] == deployment["metadata"]["name"]
 
 
-def test_the_manifest_allows_for_the_workers_longest_job_and_its_concurrency():
+def test_the_manifest_allows_for_long_jobs_and_the_workers_concurrency():
     (deployment, scaled), program = example("queue"), (EXAMPLES / "worker.py").read_text()
-    longest_ms = int(re.search(r"LONGEST_JOB_MS = (\w+)", program)[1])
-    assert deployment["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] >= longest_ms / 1000 + 15
+    assert "close_timeout_ms" not in program
+    assert deployment["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] >= 3_600
     assert f"concurrency={scaled['spec']['triggers'][0]['metadata']['threshold']})" in program
 
 

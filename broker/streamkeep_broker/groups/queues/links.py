@@ -53,6 +53,9 @@ def _check_pause(settlement: Settlement) -> None:
 class QueueStream(MemberStream, Protocol):
     """The connection over which a queue's host sends leases to one member."""
 
+    is_quiet: bool
+    """Whether the member has missed a heartbeat, and has sent nothing since."""
+
     def send(self, response: MemberResponse, on_gone: Callable[[], None] | None = None) -> None:
         """Queue a response. `on_gone` is called once it has been written or dropped."""
         ...
@@ -108,6 +111,7 @@ class Link:
 
     def offer(self, *, is_ready: bool) -> Offer:
         """Return what the member will take. Unless it `is_ready`, it has no room for now."""
+        is_ready = is_ready and not self.stream.is_quiet  # It could keep the jobs for its whole session.
         request, room_bytes = self.request, MEMBER_UNSENT_BYTES - self._unsent_bytes
         if self._cache.unsent_bytes >= HOST_UNSENT_BYTES:
             room_bytes = 0 if self._unsent_bytes else 1

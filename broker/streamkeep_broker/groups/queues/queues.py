@@ -172,12 +172,17 @@ class Queues:
     # --- creation ---
 
     def admit(self, request: JoinGroup) -> None:
-        """Validate a request to join a work queue, and create that queue if it does not exist yet."""
+        """Validate a request to join a work queue, and create that queue if a new worker finds none."""
         check_join(request)
         if request.instance_id or request.subscription.ByteSize():
             raise InvalidGroupRequestError("a member of a queue cannot have an instance id or a subscription")
         if request.queue.definition.share_group:  # Only its group knows where such a queue starts.
             self.find(request.group)
+        elif (request.queue.must_exist or request.member_epoch) and request.group not in self._hosted:
+            raise UnknownGroupError(
+                f"queue {request.group} was deleted while this worker was away",
+                advice="A worker that is started again creates a new queue, which repeats the topic's jobs.",
+            )
         self.create(request.group, request.queue)
 
     def create(self, name: str, expected: JoinQueue, start_offsets: Sequence[int] = ()) -> None:

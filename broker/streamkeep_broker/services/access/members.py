@@ -13,7 +13,7 @@ from streamkeep_common.access.rules import Proceed, check_count, require
 from streamkeep_common.authorization.terms import GROUP, READ, TOPIC
 from streamkeep_common.seams import Pieces, ServerStream
 from streamkeep_common.seams.receiving import Handler, receive_each
-from streamkeep_common.seams.sending import sender_at_once
+from streamkeep_common.seams.sending import sender_at_once, waiter_for_client
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, MemberRequest, MemberResponse, Subscription
 
 
@@ -72,6 +72,7 @@ class _CheckedSession:
     ) -> None:
         self.info = stream.info
         self.send_at_once = sender_at_once(stream)
+        self.wait_for_client = waiter_for_client(stream)
         self.revocation: Refusal = None
         self._members = members
         self._caller = caller

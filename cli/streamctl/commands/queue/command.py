@@ -389,10 +389,8 @@ def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: boo
     "--close-timeout",
     "close_timeout_ms",
     metavar="DURATION",
-    default="25s",
-    show_default=True,
     callback=_DELAY,
-    help="How long running commands may finish after Ctrl-C or SIGTERM.",
+    help="How long running commands may take after Ctrl-C or SIGTERM (default: no limit).",
 )
 @cluster_options
 @pass_invocation
@@ -407,7 +405,7 @@ def work(
     reject_code: int | None,
     until_empty: bool,
     until_idle: bool,
-    close_timeout_ms: int,
+    close_timeout_ms: int | None,
     **definition: Any,
 ) -> None:
     """Run a command for each job, with the record's value on standard input.
@@ -417,9 +415,10 @@ def work(
 
     Exit code 0 acknowledges the job, and any other retries it with backoff. The command gets JOB_ID,
     JOB_TOPIC, JOB_PARTITION, JOB_OFFSET, JOB_DELIVERY_COUNT, JOB_KEY, JOB_KEY_BASE64 and JOB_HEADERS (pairs
-    in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. A command
-    that outlasts --close-timeout, or whose worker is killed, is killed, and its job runs again. With
-    --until-empty or --until-idle, the exit code is 130 after a signal.
+    in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. After
+    Ctrl-C or SIGTERM, the running commands finish. A second signal, --close-timeout or the worker's death
+    kills them, and their jobs run again. With --until-empty or --until-idle, the exit code is 130 after a
+    signal.
     """
     from streamctl.commands.queue import working
     from streamctl.connection import ask

@@ -41,8 +41,8 @@ async def work(
 ) -> None:
     """Run the command for each job of the queue, until this coroutine is cancelled, and then return.
 
-    After cancellation, commands that are still running may finish within the consumer's close timeout. With
-    `until`, it then raises CommandError, because jobs may be left.
+    After cancellation, the running commands finish, unless a second signal ends this process. With `until`,
+    it then raises CommandError, because jobs may be left.
     """
     require_unix("`queue work`")
     with closing(Reaper()) as reaper, _showing_the_start():
@@ -52,6 +52,8 @@ async def work(
             with suppress(asyncio.CancelledError):
                 await asyncio.shield(running)
             handler.is_stopping = not running.done()
+            for number in (signal.SIGINT, signal.SIGTERM):  # The reaper then kills the commands.
+                signal.signal(number, signal.SIG_DFL)
             consumer.stop()
             with suppress(StoppedError):
                 await running

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple, TypeVar
 from streamkeep._program.stop_signals import handling_signals
 from streamkeep.producer.started import flush_all
 from streamkeep.queues.copies import JobCopy, RawJob
-from streamkeep.queues.hooks import Around, Initializer, surrounded, warn_of_shared_state
+from streamkeep.queues.hooks import Around, Initializer, surrounded, with_own_app_context
 from streamkeep.queues.interceptors import ChildInterceptor, intercepted_in_child
 from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry, Verdict
 from streamkeep.queues.processes.messages import LENGTH, READY, UNPREPARED, Report, decode_job, framed
@@ -160,7 +160,7 @@ class _Worker:
 
     def __init__(self, program: Program, parent: _Parent, loop: _Loop, context: contextvars.Context) -> None:
         self._program = program
-        self._handler = surrounded(program.handler, program.around)
+        self._handler = with_own_app_context(surrounded(program.handler, program.around), context)
         self._parent = parent
         self._loop = loop
         self._context = context
@@ -267,10 +267,7 @@ def main(pipe: Connection, initializer: Initializer | None, load: Callable[[], P
         except Exception as error:
             parent.send(Report.of(error).encode())
             return
-        program = load()
-        if program.around is None:
-            warn_of_shared_state(context)
-        _Worker(program, parent, loop, context).serve()
+        _Worker(load(), parent, loop, context).serve()
         loop.run(flush_all())
 
 

@@ -42,7 +42,7 @@ START_TIMEOUT_S = 300.0
 START_ATTEMPTS = 3
 """How often a replacement may fail to start before the worker gives up."""
 FLUSH_TIMEOUT_S = 300.0
-"""How long a child that is being replaced may take to deliver the records that its jobs have sent."""
+"""How long a child that is ending may take to deliver the records that its jobs have sent."""
 EXIT_TIMEOUT_S = 5.0
 """How long an idle child may take to run its exit handlers before it is killed."""
 SIGNAL_LAG_S = 0.2
@@ -264,7 +264,8 @@ class Child:
         try:
             if not self._is_idle:
                 self._kill()
-            await self._retire(max(EXIT_TIMEOUT_S, self._member.options.close_timeout_ms / 1_000))
+            limit_ms = self._member.options.close_timeout_ms
+            await self._retire(FLUSH_TIMEOUT_S if limit_ms is None else max(EXIT_TIMEOUT_S, limit_ms / 1_000))
         finally:
             self._kill()
             self._thread.close()

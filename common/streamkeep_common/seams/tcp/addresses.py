@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import socket
+import struct
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
+from weakref import WeakSet
 
+from streamkeep_common.platforms import at_fork
 from streamkeep_common.seams.running_time import RunningTimeout
 
 DEAD_AFTER_MS: Final = 10_000
@@ -25,6 +30,10 @@ _OPTIONS: Final = {
     "TCP_KEEPINTVL": 2,
     "TCP_KEEPCNT": 3,
 }
+_LAST_ACK_RECEIVED: Final = struct.Struct("=56xI")
+"""The field `tcpi_last_ack_recv` of Linux's `struct tcp_info`, in ms."""
+
+_dialed: Final[WeakSet[asyncio.Transport]] = WeakSet()
 
 
 def notice_dead_peer(connection: Any) -> None:
@@ -51,10 +60,19 @@ def extend_user_timeout(connection: Any, unread_s: float) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
 
 
+def last_acknowledged_ms(connection: Any) -> int:
+    """Return how long ago the peer's kernel last answered, or 0 if that is unknown."""
+    if sys.platform == "linux":
+        with suppress(OSError):  # The connection has just ended.
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_ACK_RECEIVED.size)
+            return int(_LAST_ACK_RECEIVED.unpack(info)[0])
+    return 0
+
+
 def hang_up(connection: Any) -> None:
     """Shut the socket down, so that the peer sees the end of the connection.
 
-    Closing is not enough after a fork, because the child holds the socket too.
+    Closing is not enough if a child holds the socket too, as after a fork without Python's hooks.
     """
     # uvloop's socket objects have no working shutdown, so use a duplicate. An error means the peer is gone.
     with suppress(OSError), socket.socket(fileno=socket.dup(connection.fileno())) as same:
@@ -68,14 +86,35 @@ async def connect(
 
     `step_s` limits each attempt. One that is not the last gives way after NEXT_ADDRESS_S.
     """
-    port, loop = int(address.rpartition(":")[2]), asyncio.get_running_loop()
+    port = int(address.rpartition(":")[2])
     *others, last = ips
     for each in others:
         with suppress(OSError):  # includes TimeoutError
             async with RunningTimeout(min(step_s, NEXT_ADDRESS_S)):
-                return (await loop.create_connection(protocol, each, port))[0]
+                return await _dial(protocol, each, port)
     async with RunningTimeout(step_s):
-        return (await loop.create_connection(protocol, last, port))[0]
+        return await _dial(protocol, last, port)
+
+
+async def _dial(protocol: Callable[[], asyncio.BaseProtocol], ip: str, port: int) -> asyncio.Transport:
+    transport, _ = await asyncio.get_running_loop().create_connection(protocol, ip, port)
+    _dialed.add(transport)
+    return transport
+
+
+def _disown_connections() -> None:
+    """Let go of the parent's connections in a forked child, which would otherwise hide the parent's death.
+
+    The descriptors stay taken, because the inherited sockets may yet close them.
+    """
+    for transport in _dialed:
+        if not transport.is_closing():
+            with open(os.devnull, "rb", buffering=0) as nothing:
+                os.dup2(nothing.fileno(), transport.get_extra_info("socket").fileno(), inheritable=False)
+    _dialed.clear()
+
+
+at_fork(after_in_child=_disown_connections)
 
 
 async def accept_on(

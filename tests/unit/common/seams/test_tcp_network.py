@@ -17,6 +17,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Listener, RpcError, ServerStream, Service, Status
+from streamkeep_common.seams.sending import waiter_for_client
 from streamkeep_common.seams.tcp import TcpNetwork, addresses, client, server, stream
 from streamkeep_common.seams.tcp.frames import HEADER, Kind
 from tests.support.waiting import DEADLINE_S
@@ -203,6 +204,29 @@ async def test_who_lives_and_does_not_read_for_long_is_not_taken_for_dead(
         for _ in range(20):
             assert await talking.receive() == large
     talking.cancel()
+    await listener.stop(0)
+
+
+async def test_a_server_waits_for_a_client_that_neither_reads_nor_sends_probes(monkeypatch):
+    monkeypatch.setattr(addresses, "DEAD_AFTER_MS", 500)
+    monkeypatch.setitem(addresses._OPTIONS, "TCP_USER_TIMEOUT", 500)
+    monkeypatch.setattr(stream, "PROBE_S", 1_000)
+    large, served = BytesValue(value=bytes(MIB)), asyncio.Future()
+
+    async def say_much(stream):
+        served.set_result(stream)
+        for _ in range(20):  # more than the system keeps for the two
+            await stream.send(large)
+
+    listener = await TcpNetwork().serve("127.0.0.1:0", [Service("real.v1.Real", {}, {TALK: say_much})])
+    talking = TcpNetwork().dial(listener.address).open(TALK)
+    async with asyncio.timeout(DEADLINE_S):
+        wait_for_client = waiter_for_client(await served)
+        for _ in range(20):
+            wait_for_client()
+            await asyncio.sleep(0.1)
+        for _ in range(20):
+            assert await talking.receive() == large
     await listener.stop(0)
 
 
