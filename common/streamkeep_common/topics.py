@@ -51,6 +51,9 @@ REMOVED_SCHEDULES_HEADER = "streamkeep.schedules.removed"
 CONNECT_TOPIC = "__connect"
 """The topic that stores Connect's connectors. Brokers audit changes to them."""
 
+LINK_PREFIX = "__mirror."
+"""Precedes a mirror link's name in the names of its state's topic and of its group."""
+
 DIVERGED_SUFFIX = ".diverged"
 """The suffix of the topic that keeps the records that were truncated from another topic's log."""
 

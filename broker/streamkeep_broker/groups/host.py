@@ -9,6 +9,7 @@ to `Queues`.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Iterable, Sequence
 
 from streamkeep_broker.groups import offsets
@@ -41,6 +42,10 @@ EXPIRY_S = 600.0
 """The interval between scans for expired offsets."""
 GROUPS_AT_ONCE = 100
 """The number of groups checked for expired offsets before yielding to the event loop."""
+DELETED_PER_SCAN = 1_000
+"""The most idle groups that a shard deletes in a scan. It does not yield, so that none can return."""
+
+_logger = logging.getLogger(__name__)
 
 
 class GroupShard:
@@ -153,6 +158,11 @@ class GroupShard:
             self.store.write(offsets.expire(group, topics, now_ms=now_ms, retention_ms=retention_ms))
             if number % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
+        idle_since_ms = self._environment.retention_clock.expiry_time_ms(retention_ms) - retention_ms
+        surplus = offsets.surplus_groups(self.store.groups, topics.image, idle_since_ms=idle_since_ms)
+        for group in surplus[:DELETED_PER_SCAN]:
+            self.store.write(offsets.delete_group(group))
+            _logger.warning("deleted group %s and its offsets, as there are too many idle groups", group.name)
 
     def stop(self, error: StreamkeepError) -> None:
         self._orphans.stop()

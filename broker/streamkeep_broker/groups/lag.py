@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from streamkeep_broker.groups.describe import classic_partitions
 from streamkeep_broker.groups.group import Group, Partition
-from streamkeep_broker.groups.offsets import read_topics
+from streamkeep_broker.groups.offsets import last_used_ms, read_topics
 from streamkeep_broker.groups.topics import Topics
 from streamkeep_common.image import ClusterImage
 
@@ -69,8 +69,7 @@ class GroupUse(NamedTuple):
     @classmethod
     def of(cls, group: Group, topics: Topics) -> GroupUse:
         read = set(read_topics(group, topics)) if group.member_count else set()
-        committed_ms = max((each.commit_time_ms for each in group.offsets.values()), default=0)
-        return cls(read, max(committed_ms, group.record.empty_since_ms))
+        return cls(read, last_used_ms(group))
 
 
 class TopicLag(NamedTuple):

@@ -1,4 +1,4 @@
-"""Validates offset commits and expires committed offsets. This module performs no I/O.
+"""Validates offset commits, and decides which offsets to forget. This module performs no I/O.
 
 A commit is accepted or rejected per partition. A member may commit only partitions that it has owned
 continuously since the epoch in the commit; otherwise another member may have made progress in between.
@@ -7,6 +7,7 @@ continuously since the epoch in the commit; otherwise another member may have ma
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import accumulate
 from typing import NamedTuple
 
 from streamkeep_broker.groups.group import CONSUMER, Group, Member, Partition, has_pending
@@ -46,6 +47,12 @@ PRODUCER_RETENTION_MS = 10 * 60_000
 The record only serves to reject offset commits that arrive after their transaction has ended. Those are at
 most seconds late.
 """
+
+MAX_IDLE_GROUPS = 200
+MAX_IDLE_OFFSETS = 20_000
+"""How many idle groups each partition of `__consumer_offsets` keeps, and how many offsets they may have."""
+EPOCHS_OF_ONE_RUN = 2
+"""The epoch of a group that one member has joined and left."""
 
 
 class Commit(NamedTuple):
@@ -208,53 +215,69 @@ def delete_group(group: Group) -> list[Change]:
 
 
 def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> list[Change]:
-    """Return tombstones for the group's offsets, and the group itself, if they have outlived `retention_ms`.
+    """Return tombstones for what the group no longer needs.
 
-    An offset can expire only if no member reads its topic. Its retention period starts at its commit or when
-    the group became empty, whichever is later. Offsets of deleted topics expire immediately. The group itself
-    expires once it has been empty for the retention period and has no offsets left. Work queues and
-    share groups never expire, nor do offsets in a topic whose `retain_for` may name the group.
+    Those are its offsets in deleted topics, its records of idle producers, and the group itself once it has
+    no offsets and has been empty for `retention_ms`. Other offsets stay, even if their records are gone: a
+    reader without one could not tell that it has missed records. `surplus_groups` bounds their number.
     """
-    since_ms = group.record.empty_since_ms
-    read = {*read_topics(group, topics), *_retaining_topics(group, topics.image)}
-    expired = [
-        partition
-        for partition, offset in group.offsets.items()
-        if partition[0] not in topics.image.topics
-        or (partition[0] not in read and now_ms - max(offset.commit_time_ms, since_ms) >= retention_ms)
-    ]
+    expired = [partition for partition in group.offsets if partition[0] not in topics.image.topics]
     changes = [offset_change(group.name, *partition, None) for partition in expired]
     for producer_id, record in group.producers.items():
         kept_ms = retention_ms if record.member_id else PRODUCER_RETENTION_MS
         if not has_pending(record) and now_ms - record.updated_ms >= kept_ms:
             changes.append(producer_change(group.name, producer_id, None))
-    is_idle = not group.is_permanent and not group.member_count and now_ms - since_ms >= retention_ms
+    is_idle = _is_empty(group) and now_ms - group.record.empty_since_ms >= retention_ms
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))
     return changes
 
 
-def _retaining_topics(group: Group, image: ClusterImage) -> Iterator[bytes]:
-    for topic_id in {each for each, _ in group.offsets}:
-        if topic_id in image.topics and may_retain_for(image.topics[topic_id], group.name):
-            yield topic_id
+def surplus_groups(groups: Iterable[Group], image: ClusterImage, *, idle_since_ms: int) -> list[Group]:
+    """Return the groups to delete from one partition of `__consumer_offsets`, which has too many idle ones.
+
+    A group is idle if it has had neither a member nor a commit after `idle_since_ms`. Queues, share groups
+    and the groups that a topic's `retain_for` may name never are. Groups that have run only once go first,
+    so that a program with a random group name cannot displace a monthly job. Then the longest idle do.
+    """
+    used_ms = {each: last_used_ms(each) for each in groups if _is_empty(each) and not each.unstable}
+    idle = [each for each in used_ms if used_ms[each] <= idle_since_ms and not _may_be_named(each, image)]
+    idle.sort(key=lambda each: (each.epoch > EPOCHS_OF_ONE_RUN, used_ms[each], each.name), reverse=True)
+    sizes = accumulate(len(each.offsets) for each in idle[:MAX_IDLE_GROUPS])
+    return idle[sum(size <= MAX_IDLE_OFFSETS for size in sizes) :]
+
+
+def last_used_ms(group: Group) -> int:
+    """Return when the group last committed an offset or became empty."""
+    return max([group.record.empty_since_ms, *(each.commit_time_ms for each in group.offsets.values())])
+
+
+def _is_empty(group: Group) -> bool:
+    return not group.is_permanent and not group.member_count
+
+
+def _may_be_named(group: Group, image: ClusterImage) -> bool:
+    topic_ids = {each for each, _ in group.offsets}
+    return any(each in image.topics and may_retain_for(image.topics[each], group.name) for each in topic_ids)
 
 
 def read_topics(group: Group, topics: Topics) -> Iterator[bytes]:
-    """Yield the ids of the topics that the group's members subscribe to.
+    """Like `subscribed_topics`, but a member whose subscription cannot be parsed may read any topic."""
+    members, is_consumer = group.classic_members.values(), group.record.protocol_type == CONSUMER
+    if any(not is_consumer or each.subscribed is None for each in members):
+        return iter(topics.image.topics)
+    return subscribed_topics(group, topics)
 
-    A member whose subscription cannot be parsed is assumed to subscribe to any topic.
-    """
+
+def subscribed_topics(group: Group, topics: Topics) -> Iterator[bytes]:
+    """Yield the ids of the topics that the group's queue reads, or that its members subscribe to."""
     if group.queue is not None and (queued := topics.image.topic(group.queue.topic)):
         yield queued.topic_id
     for member in group.members.values():
         for topic in topics.subscribed(member.about).values():
             yield topic.topic_id
-    for classic in group.classic_members.values():
-        if group.record.protocol_type != CONSUMER or classic.subscribed is None:
-            yield from topics.image.topics
-            return
-        yield from (found.topic_id for name in classic.subscribed if (found := topics.image.topic(name)))
+    for classic in group.classic_members.values() if group.record.protocol_type == CONSUMER else ():
+        yield from (it.topic_id for name in classic.subscribed or () if (it := topics.image.topic(name)))
 
 
 def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffset) -> None:

@@ -111,6 +111,10 @@ class Host(ABC, Generic[S]):
         """Whether the state of any partition is still being loaded from its log."""
         return bool(self._loading)
 
+    def loaded_shards(self) -> dict[int, S]:
+        """Return the state machines that have finished loading, by partition."""
+        return {each: self._shards[each] for each in sorted(self._shards.keys() - self._loading)}
+
     def all_shards(self) -> dict[int, S]:
         """Return the state machine of each internal topic partition that this broker leads, by partition.
 

@@ -35,9 +35,10 @@ def check_position(log: PartitionLog, offset: int, last_read_epoch: int, *, lead
     if last_read_epoch and offset >= log.log_start_offset:
         check_last_read(log.name, log.epoch_end, offset, last_read_epoch, leader_epoch)
     if not log.start_offset <= offset <= log.log_end_offset:
-        raise OffsetOutOfRangeError(
-            f"offset {offset} of {log.name} is outside {log.start_offset} to {log.log_end_offset}"
-        )
+        problem = f"offset {offset} of {log.name} is outside {log.start_offset} to {log.log_end_offset}"
+        if offset < log.start_offset:
+            problem += f": the records from there to offset {log.start_offset - 1} were deleted"
+        raise OffsetOutOfRangeError(problem)
 
 
 def check_last_read(

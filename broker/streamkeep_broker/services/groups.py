@@ -9,12 +9,15 @@ from __future__ import annotations
 import asyncio
 from collections import ChainMap
 from collections.abc import Iterator
+from contextlib import suppress
 from heapq import nsmallest
 
 from streamkeep_broker.groups.describe import list_group, list_offsets
 from streamkeep_broker.groups.group import Group, GroupKind
-from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.groups.host import GroupHost, GroupShard
 from streamkeep_broker.groups.offsets import check_stable, delete_group, delete_offsets
+from streamkeep_broker.groups.readers import ReaderPositions, asked_by
+from streamkeep_broker.hosting.peers import CALL_TIMEOUT_S
 from streamkeep_broker.services.member_session import MemberServerStream, MemberSession
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_common import methods
@@ -48,6 +51,8 @@ from streamkeep_proto.v1.groups_pb2 import (
     GroupPartitions,
     ListGroupsRequest,
     ListGroupsResponse,
+    ListReadersRequest,
+    ListReadersResponse,
 )
 
 MAX_GROUPS_PER_REQUEST = 1_000
@@ -74,6 +79,7 @@ class GroupsService:
                 methods.LIST_GROUPS: self.list_groups,
                 methods.DESCRIBE_GROUPS: self.describe_groups,
                 methods.DELETE_GROUPS: self.delete_groups,
+                methods.LIST_READERS: self.list_readers,
             },
             streams={methods.MEMBER_SESSION: self.member_session},
         )
@@ -156,6 +162,26 @@ class GroupsService:
         except StreamkeepError as error:
             return DeleteOffsetsResponse(error=self._error(request.group, error))
         return DeleteOffsetsResponse()
+
+    async def list_readers(self, request: ListReadersRequest, _call: CallInfo) -> ListReadersResponse:
+        """Return the positions that retention waits for. A shard in doubt does not hold up the others."""
+        response, asked, topics = ListReadersResponse(), asked_by(request), self._host.topics
+
+        async def add(number: int, shard: GroupShard) -> None:
+            with suppress(StreamkeepError, TimeoutError):  # The caller sees that the shard is missing.
+                positions = ReaderPositions(asked, topics)
+                async with asyncio.timeout(CALL_TIMEOUT_S / 2), shard.store.confirmed():
+                    for group in shard.store.groups:
+                        letters = shard.queues.letter_offsets(group.name)
+                        positions.add(group, group.offsets | letters if letters else group.offsets)
+                response.positions.extend(positions)
+                response.offsets_partitions.append(number)
+
+        async with asyncio.TaskGroup() as shards:
+            for number, shard in self._host.loaded_shards().items():
+                shards.create_task(add(number, shard))
+                await asyncio.sleep(0)  # Reading all shards in one turn could delay the heartbeats.
+        return response
 
     # --- administration ---
 

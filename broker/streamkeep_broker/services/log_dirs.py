@@ -58,6 +58,7 @@ class LogDirsService:
             orphaned_logs=sorted(name for each in opened for name in each.orphaned),
             file_system=f"{self._logs.boot_id}/{opened[0].volume.file_system_id}" if is_known else "",
             min_free_bytes=directory.min_free_bytes,
+            min_free_to_wait_bytes=directory.min_free_to_wait_bytes,
         )
 
 
@@ -81,4 +82,7 @@ def _replica(
         damage=str(log.defects[0]) if log.defects else "",
         is_corrupt=is_corrupt,
         has_unreadable_records=is_unreadable,
+        tombstones_dropped_end=log.compacted.dropped_end,
+        given_up_end=log.given_up.end_offset,
+        given_up_time_ms=log.given_up.time_ms,
     )

@@ -12,6 +12,7 @@ from streamkeep_broker.groups.host import GROUPS_AT_ONCE, GroupHost
 from streamkeep_broker.groups.lag import GroupPositions, OffsetRange
 from streamkeep_common.holds import settings_in_force, stops_compaction
 from streamkeep_common.unread_ages import AgeSearch, LookUp, find_ages
+from streamkeep_common.waiting import WAIT_MS
 
 REFRESH_MS = 60_000
 """How long a measurement serves a group that moves. That of a group that stands still only grows older."""
@@ -88,7 +89,7 @@ class RetentionMonitor:
             return None
         settings, ages_ms = settings_in_force(topic), []
         if settings.deletes and settings.retention_ms >= 0:
-            ages_ms.append(settings.retention_ms)
+            ages_ms.append(settings.retention_ms + (WAIT_MS if settings.records_wait else 0))
         if settings.compacts and not stops_compaction(topic.hold):
-            ages_ms.append(settings.delete_retention_ms)
+            ages_ms.append(settings.delete_retention_ms + (WAIT_MS if settings.tombstones_wait else 0))
         return _Limit(min(ages_ms), settings.retain_for) if ages_ms else None

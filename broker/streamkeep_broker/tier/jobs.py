@@ -218,6 +218,8 @@ class RetentionJob(Job):
 
     wanted_start: int = 0
     """The start that retention or a mirror's link asks for."""
+    waiting_end: int = 0
+    """The records below this offset only wait for known readers. They leave the disks, so as to fill none."""
 
     def began(self, *, again_at_s: float) -> None:
         self.due_at_s, self.problem = again_at_s, ""

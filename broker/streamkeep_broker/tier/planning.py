@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from streamkeep_broker.log.ages import aging_since_ms
 from streamkeep_broker.log.partition_log import PartitionLog
-from streamkeep_broker.log.retention import FOR_EVER, count_unneeded
+from streamkeep_broker.log.retention import FOR_EVER, NOTHING_NEEDED, count_unneeded
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.tier.elections import contradicts
 from streamkeep_broker.tier.plan import Plan
@@ -124,8 +124,11 @@ def is_manifest_stale(stored: TierManifest, pointer: TierRecord) -> bool:
     )
 
 
-def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> int:
-    """Return the partition's start by the total retention, over its objects and then the rest of its log."""
+def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int, *, waits: bool = True) -> int:
+    """Return the partition's start by the total retention, over its objects and then the rest of its log.
+
+    Without `waits`, return where it would start if it had no known readers.
+    """
     objects, end_offset = manifest.objects, manifest.end_offset
     first = sum(each.next_offset <= end_offset for each in log.segments)
     extents = [_Extent(each.frames_bytes, each.end_offset) for each in objects]
@@ -151,6 +154,7 @@ def retained_start(log: PartitionLog, manifest: TierManifest, now_ms: int) -> in
         retention_ms=log.settings.retention_ms,
         retention_bytes=log.settings.retention_bytes,
         needed_from=log.needed_from,
+        awaited_from=log.awaited_from if waits else NOTHING_NEEDED,
     )
     return extents[count - 1].next_offset if count else 0
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from streamkeep_broker.log.partition_log import PartitionLog, UpdateProgress
 from streamkeep_broker.log.retention import FOR_EVER
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.tier.commits import Commits, change_of
@@ -30,8 +31,12 @@ class Pointers:
     clock: Clock
     retention_clock: RetentionClock
     retention_check_s: float
+    update_progress: UpdateProgress
 
     async def commit_due(self, tiers: Iterable[PartitionTier]) -> None:
+        """Propose what is due. `tiers` is iterated twice."""
+        if waiting := [tier.log for tier in tiers if self._needs_progress(tier)]:
+            await self.update_progress(waiting)
         due = [
             (leading, change)
             for tier in tiers
@@ -47,6 +52,26 @@ class Pointers:
                 return
             for (leading, _), outcome in zip(some, response.outcomes, strict=True):
                 leading.retention.report(str(from_proto(outcome)) if outcome.code else "")
+
+    def _needs_progress(self, tier: PartitionTier) -> bool:
+        """Return whether retention is due, and depends on where the partition's known readers are."""
+        log, leading = tier.log, tier.leading()
+        if leading is None or not (tier.serves and tier.state in SETTLED and _waits_for_readers(log)):
+            return False
+        job = leading.retention
+        if (
+            job.wanted_start > max(tier.pointer.start_offset, log.awaited_from)
+            and not log.progress.is_fresh()
+        ):
+            job.reconsider()  # A reader may have appeared while this start was waiting to be committed.
+        if not job.is_due(self.clock.monotonic()):
+            return False
+        now_ms = self.retention_clock.expiry_time_ms(log.settings.retention_ms)
+        try:
+            manifest = tier.remote.manifest(tier.wake_manager)
+            return retained_start(log, manifest, now_ms, waits=False) > tier.pointer.start_offset
+        except (NotReadyError, DamagedObjectError, OSError):  # `_retain` meets and reports the same
+            return False
 
     def _change(self, tier: PartitionTier, leading: Leading) -> TierChange | None:
         """Return the change that the pointer needs, if any. A partition's first one gives it a pointer."""
@@ -88,6 +113,12 @@ class Pointers:
         expires = settings.deletes and is_limited and not log.defects
         now_ms = self.retention_clock.expiry_time_ms(settings.retention_ms)
         job.want_start(retained_start(log, manifest, now_ms) if expires else 0)
+        overdue_end = retained_start(log, manifest, now_ms, waits=False) if expires else 0
+        job.waiting_end = overdue_end if overdue_end > job.wanted_start else 0
+
+
+def _waits_for_readers(log: PartitionLog) -> bool:
+    return log.settings.records_wait and log.settings.deletes and not (log.is_mirror or log.is_suspended)
 
 
 def _wanted_start(tier: PartitionTier, leading: Leading) -> int:

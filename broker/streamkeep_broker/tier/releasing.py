@@ -76,6 +76,7 @@ class Releaser:
         manifest = tier.remote.manifest(tier.wake_manager)
         done = max(pointer.released_offset, objects.verified.end_offset)
         wanted = released_offset(log, manifest, self.retention_clock.now_ms())
+        wanted = max(wanted, min(leading.retention.waiting_end, manifest.end_offset))
         if wanted <= done:
             return 0
         last = entry_number(manifest, wanted - 1)

@@ -82,6 +82,7 @@ class Tiers:
             clock=clock,
             retention_clock=expiry,
             retention_check_s=settings.retention_check_ms / 1000,
+            update_progress=self.logs.update_progress,
         )
         retries = Retries(clock, self.rng)
         self.sweeper = Sweeper(

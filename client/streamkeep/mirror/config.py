@@ -21,9 +21,9 @@ from streamkeep_common.limits import MAX_GROUP_NAME
 from streamkeep_common.records import Codec
 from streamkeep_common.settings.toml_file import read_toml
 from streamkeep_common.settings.topic import LOCAL_SETTINGS
-from streamkeep_common.topics import DIVERGED_SUFFIX, SCHEMAS_TOPIC
+from streamkeep_common.topics import DIVERGED_SUFFIX, LINK_PREFIX, SCHEMAS_TOPIC
 
-STATE_PREFIX: Final = "__mirror."
+STATE_PREFIX: Final = LINK_PREFIX
 """The prefix that, followed by a link's name, names the link's state topic, consumer group and transactional
 id.
 """

@@ -19,6 +19,7 @@ def shortened():
     with (
         patch.object(retention_clock, "TRUSTED_AFTER_S", HOUR_S),
         patch.object(group_host, "EXPIRY_S", 1),
+        patch("streamkeep_broker.groups.offsets.MAX_IDLE_GROUPS", 0),
         patch.object(transaction_host, "EXPIRY_S", 1),
     ):
         yield

@@ -8,8 +8,8 @@ import pytest
 
 from streamkeep import CommittedOffset, Consumer, Producer, QueueConsumer
 from streamkeep.errors import InvalidSettingError, StreamkeepError, UnavailableError
+from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.services import retained_groups
-from streamkeep_broker.services.groups import GroupsService
 from streamkeep_broker.tier.commits import Commits
 from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
@@ -140,7 +140,7 @@ async def test_a_host_that_does_not_answer_releases_nothing_and_refutes_no_name(
     await world.fill(retention_ms="12s")
     await world.commit(6)
     assert await world.start_offset() == 0
-    with patch.object(GroupsService, "_fetch", side_effect=UnavailableError("not now")):
+    with patch.object(GroupHost, "loaded_shards", return_value={}):
         assert await world.start_offset() == 0
         assert scrape(world, "retain_for_unmatched") == {"g/t": 0}
     assert await world.start_offset() == 6
@@ -174,29 +174,20 @@ async def test_a_tiers_start_that_has_waited_for_the_coordinator_is_judged_again
 
 
 @patch("streamkeep_broker.groups.host.EXPIRY_S", 2.0)
+@patch("streamkeep_broker.groups.offsets.MAX_IDLE_GROUPS", 0)
 @simulated(offset_retention_ms="60s")
-async def test_a_groups_offsets_expire_except_in_the_topics_that_name_it(world):
+async def test_an_idle_group_is_never_surplus_if_it_is_named_or_the_names_may_have_been_lost(world):
     await world.fill(1)
-    await world.admin.create_topic("other", partitions=1)
-    for place in (T, ("other", 0)):
-        await world.commit(0, place=place)
-    while ("other", 0) in (kept := (await world.admin.list_group_offsets(["g"]))["g"]):
-        await asyncio.sleep(5)
-    assert list(kept) == [T]
-
-
-@patch("streamkeep_broker.groups.host.EXPIRY_S", 2.0)
-@simulated(offset_retention_ms="60s")
-async def test_no_offset_expires_while_the_names_may_have_been_lost(world):
+    await world.commit(0)
     causes = {"rebuilt": HOLD_REBUILD, "recovered": HOLD_RECOVERY, "restored": HOLD_RESTORE}
     for name, cause in causes.items():
         await world.admin.create_topic(name, partitions=1)
         held = AlterTopicSettings(name=name, deletion_hold={"cause": cause})
         await world.admin.alter_settings_of_topics([held])
-        await world.commit(0, place=(name, 0))
-    while ("restored", 0) in (kept := (await world.admin.list_group_offsets(["g"]))["g"]):
+        await world.commit(0, name, (name, 0))
+    while "restored" in (kept := {each.group for each in await world.admin.list_groups()}):
         await asyncio.sleep(5)
-    assert set(kept) == {("rebuilt", 0), ("recovered", 0)}
+    assert kept == {"g", "rebuilt", "recovered"}
 
 
 @simulated()

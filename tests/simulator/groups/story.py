@@ -52,6 +52,8 @@ def shortened(watch: Watch) -> Iterator[None]:
         few_offsets_partitions(),
         patch.object(cleaner, "WORTHWHILE_BYTES", WORTHWHILE_BYTES),
         patch.object(group_host, "EXPIRY_S", EXPIRY_S),
+        # Any group that seems idle is then deleted, so that a wrong clock would lose its offsets.
+        patch("streamkeep_broker.groups.offsets.MAX_IDLE_GROUPS", 0),
         patch.object(retention_clock, "TRUSTED_AFTER_S", TRUSTED_AFTER_S),
     ):
         yield

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from streamkeep_broker.groups import host
+from streamkeep_broker.groups import host, offsets
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_common.methods import FETCH_OFFSETS
 from tests.simulator.retention import readers
@@ -86,7 +86,7 @@ class Story(ServerFaults):
 
 @contextmanager
 def frequent_expiry():
-    with shortened(), patch.object(host, "EXPIRY_S", 2.0):
+    with shortened(), patch.object(host, "EXPIRY_S", 2.0), patch.object(offsets, "MAX_IDLE_GROUPS", 0):
         yield
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.retention import NOTHING_NEEDED, GroupProgress
 from streamkeep_common.records.codecs import Codec
 from streamkeep_common.settings import BrokerSettings, TopicSettings
 from streamkeep_proto.v1.records_pb2 import RecordBatch
@@ -22,6 +23,11 @@ ONE, TWO = DISK1 / "logs", DISK2 / "logs"
 MIB = 1 << 20
 JOURNAL_BYTES = 128 << 10
 TOPIC_ID = b"\x0a" * 16
+
+
+async def find_no_readers(logs) -> None:
+    for log in logs:
+        log.progress = GroupProgress({}, lambda: True, NOTHING_NEEDED)
 
 
 class Host:
@@ -47,7 +53,7 @@ class Host:
     def manager(self, **overrides: object) -> LogManager:
         settings = {"id": 1, "data_dirs": "/disk1/logs", "min_free_bytes": 0}
         settings |= {"journal_bytes": JOURNAL_BYTES, **overrides}
-        return LogManager(
+        manager = LogManager(
             directories=self._directories,
             disk=self.disk,
             workers=self.machine.workers,
@@ -56,6 +62,8 @@ class Host:
             settings=BrokerSettings.of({name: str(value) for name, value in settings.items()}),
             on_directory_change=self.changes.append,
         )
+        manager.ask_hosts = find_no_readers
+        return manager
 
     def die(self, *, power_cut: bool = False) -> None:
         """kill -9, or worse."""

@@ -85,7 +85,8 @@ class HeldWorker:
 
 def settings(**changes: object) -> TopicSettings:
     """The defaults, with small segments and a fine index."""
-    small = replace(TopicSettings.of({}), segment_bytes=4096, index_interval_bytes=256)
+    given = {name: str(changes[name]) for name in ("retention_ms", "delete_retention_ms") if name in changes}
+    small = replace(TopicSettings.of(given), segment_bytes=4096, index_interval_bytes=256)
     return replace(small, **changes)  # type: ignore[arg-type]
 
 

@@ -457,15 +457,24 @@ def topics():
     return topics
 
 
-@pytest.mark.parametrize(("kind", "expired"), [("consumer", 1), ("connect", 0)])
-def test_offsets_expire_only_in_topics_that_no_member_may_be_reading(world, topics, kind, expired):
-    read, other = topics.image.topics.values()
-    (member,) = world.stable(Member(world, "a", topics=(read.name,), kind=kind))
-    world.write([offset_change("g", each.topic_id, 0, OffsetRecord(offset=1)) for each in (read, other)])
-    changes = offsets.expire(world.machine.group, topics, now_ms=10**6, retention_ms=10**5)
-    assert [key.offset.topic_id for key, _ in changes] == [other.topic_id] * expired
+@pytest.mark.parametrize(("kind", "protected"), [("consumer", 1), ("connect", 2)])
+def test_a_member_of_another_protocol_may_read_any_topic_but_retention_waits_in_none(
+    world, topics, kind, protected
+):
+    read, _ = topics.image.topics.values()
+    world.stable(Member(world, "a", topics=(read.name,), kind=kind))
+    assert len(set(offsets.read_topics(world.machine.group, topics))) == protected
+    assert list(offsets.subscribed_topics(world.machine.group, topics)) == [read.topic_id] * (2 - protected)
+
+
+def test_an_empty_group_expires_only_once_it_has_no_offsets(world, topics):
+    read, _ = topics.image.topics.values()
+    (member,) = world.stable(Member(world, "a", topics=(read.name,)))
+    world.write([offset_change("g", read.topic_id, 0, OffsetRecord(offset=1))])
     world.wait(1)
     member.leave()
+    assert not offsets.expire(world.machine.group, topics, now_ms=10**9, retention_ms=10**5)
+    world.write([offset_change("g", read.topic_id, 0, None)])
     assert not offsets.expire(world.machine.group, topics, now_ms=10**5, retention_ms=10**5)
     world.write(offsets.expire(world.machine.group, topics, now_ms=10**6, retention_ms=10**5))
     assert not world.groups

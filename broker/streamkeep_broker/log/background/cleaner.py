@@ -31,6 +31,7 @@ from streamkeep_broker.log.compaction.cleaning import CleanedSegment, CleaningTa
 from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.retention import NOTHING_NEEDED
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
@@ -53,6 +54,10 @@ class Logs(Protocol):
 
     def request_flush(self, log: PartitionLog, *, unhurried: bool = False) -> None:
         """Schedule a flush of the log."""
+        ...
+
+    async def update_progress(self, logs: Sequence[PartitionLog]) -> None:
+        """Find out how far the readers of these logs are."""
         ...
 
     def directory_of(self, log: PartitionLog) -> LogDirectory: ...
@@ -157,6 +162,8 @@ class Cleaner:
             self._backlogs[log].note(range(first, segments[-1].next_offset), self._clock.monotonic())
         for each in sorted(due, key=lambda each: -each.share.ratio):
             log = each.log
+            if _needs_progress(log):  # one inquiry also serves the logs that come next
+                await self._logs.update_progress([it.log for it in due if _needs_progress(it.log)])
             if log.cleaning.lock.locked() or not log.still_has(each.segments):
                 continue
             self.current = log
@@ -272,7 +279,9 @@ class Cleaner:
                 remaining = remaining[count:]
                 done.append(cleaned)
         if task.now_ms - (log.cleaning.cleaned_at_ms or task.now_ms) >= task.delete_retention_ms:
-            log.cleaning.swept_end = min(task.cleaned_end, task.drop_below, task.needed_from)
+            log.cleaning.swept_end = min(
+                task.cleaned_end, task.drop_below, task.needed_from, task.awaited_from
+            )
         log.cleaning.cleaned_at_ms = began_ms
         log.cleaning.may_have_tombstones = any(each.has_tombstones for each in done)
         return Passed(
@@ -286,6 +295,7 @@ class Cleaner:
         end_offset, copied_up_to = segments[-1].next_offset, log.owner.copied_up_to()
         since_ms = partial(log.retained_since_ms, now_ms=self._time.expiry_time_ms(log.settings.retention_ms))
         groups = group_segments(segments, since_ms, log.settings)
+        waits = _tombstones_wait(log) and not self._logs.directory_of(log).is_filling
         return CleaningTask(
             directory=str(log.path),
             groups=[[file_of(segment) for segment in segments[group]] for group in groups],
@@ -297,6 +307,7 @@ class Cleaner:
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
             needed_from=log.needed_from,
+            awaited_from=log.progress.awaited_from if waits else NOTHING_NEEDED,
             last_offset=log.high_watermark - 1,
             live_producers=list(log.producers.by_id),
             aborted=log.transactions.aborted.overlapping(log.compacted.cleaned_end, end_offset),
@@ -321,6 +332,15 @@ async def _last_visible_batch(log: PartitionLog) -> int:
         if batches % BATCHES_PER_TURN == 0:
             await asyncio.sleep(0)
     return -1
+
+
+def _tombstones_wait(log: PartitionLog) -> bool:
+    return log.settings.tombstones_wait and not log.owner.is_internal
+
+
+def _needs_progress(log: PartitionLog) -> bool:
+    """Return whether a pass would keep tombstones only because it does not know where the readers are."""
+    return _tombstones_wait(log) and log.cleaning.may_have_tombstones and not log.progress.is_fresh()
 
 
 def _has_expired_tombstones(log: PartitionLog, clock: RetentionClock) -> bool:

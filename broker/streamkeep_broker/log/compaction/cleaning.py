@@ -61,6 +61,7 @@ class CleaningTask:
     last_visible_offset: int = -1
     """An offset in the last batch that is neither a marker nor aborted. Its last record is never removed."""
     needed_from: int = NOTHING_NEEDED
+    awaited_from: int = NOTHING_NEEDED
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -111,6 +112,7 @@ def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment
         task.last_offset,
         task.last_visible_offset,
         task.needed_from,
+        task.awaited_from,
     )
     for group in task.groups:
         if mapped := [segment for segment in group if segment[0] < mapped_end]:

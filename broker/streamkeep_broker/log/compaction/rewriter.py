@@ -34,6 +34,7 @@ from streamkeep_common.records import (
 from streamkeep_common.records.compacted import committed_frame, emptied_frame, flagged_frame
 from streamkeep_common.records.frame import COMPACTED, TOMBSTONE_TIME, TOMBSTONES_DROPPED
 from streamkeep_common.records.markers import AbortedBatches
+from streamkeep_common.waiting import WAIT_MS
 from streamkeep_proto.v1.records_pb2 import LogSegment
 
 UNCHANGED_FROM_BYTES = 64 * KIB
@@ -78,6 +79,8 @@ class Rules(NamedTuple):
     A batch that reaches it loses no tombstone or marker, and is not merged with one that has. Its readers
     would otherwise see TOMBSTONES_DROPPED, and have to assume that they have missed deletions.
     """
+    awaited_from: int = NOTHING_NEEDED
+    """Like `needed_from`, for the known readers. They are waited for only until `WAIT_MS` has passed too."""
 
 
 class Survivors(NamedTuple):
@@ -151,16 +154,21 @@ class Rewriter:
 
     def _stays_apart(self, joined: JoinedBatch, header: FrameHeader) -> bool:
         """Return whether the next batch is still needed, and `joined` has lost tombstones or may do so."""
-        needed_from = self._rules.needed_from
+        needed_from = min(self._rules.needed_from, self._rules.awaited_from)
         return header.next_offset > needed_from and (
             joined.next_offset <= needed_from or joined.lacks_tombstones
         )
 
     def _keeps_marker(self, header: FrameHeader) -> bool:
         rules = self._rules
-        is_recent = rules.now_ms - header.append_time_ms < rules.delete_retention_ms
+        is_recent = rules.now_ms - header.append_time_ms < self._kept_ms(header)
         has_needed_sequence = header.base_sequence > 0 and self._is_producers_last(header)
         return is_recent or has_needed_sequence or not self._may_drop(header, header.base_offset)
+
+    def _kept_ms(self, header: FrameHeader) -> int:
+        """Return for how long the batch's tombstones, or the marker, are kept."""
+        rules = self._rules
+        return rules.delete_retention_ms + (WAIT_MS if header.next_offset > rules.awaited_from else 0)
 
     def _may_drop(self, header: FrameHeader, offset: int) -> bool:
         """Return whether a tombstone or marker at this offset may be dropped once it is old enough."""
@@ -208,7 +216,7 @@ class Rewriter:
         if not header.leader_flags & TOMBSTONE_TIME or header.base_offset >= rules.cleaned_end:
             return Survivors(indexes, max(rules.now_ms, rules.stamp_ms), flags)
         met_ms = header.append_time_ms
-        if rules.now_ms - met_ms >= rules.delete_retention_ms:
+        if rules.now_ms - met_ms >= self._kept_ms(header):
             dropped = {
                 index for index in tombstones if index != final and self._may_drop(header, offsets[index])
             }

@@ -4,18 +4,20 @@ The most severe condition wins: failed, then stalled, then full. A failure is pe
 of the disk are unknown after a failed flush. The other two conditions can clear.
 
 A full directory refuses producers, but the space below `min_free_bytes` is a reserve for the writes without
-which nobody could consume the backlog (see `Reserve`).
+which nobody could consume the backlog (see `Reserve`). Well before that, the directory is *filling*, and
+its records stop waiting for known readers.
 
 This module performs no I/O. Its callers report disk errors and free space to it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum, auto
 from pathlib import Path
 
 from streamkeep_common.errors import DiskFullError, DiskStalledError, StorageFailedError
-from streamkeep_common.limits import default_min_free_bytes
+from streamkeep_common.limits import GIB, default_min_free_bytes
 from streamkeep_common.seams import FileSystemSpace
 from streamkeep_proto.v1 import broker_pb2
 from streamkeep_proto.v1.broker_pb2 import LogDirState
@@ -25,6 +27,10 @@ RESUME_FACTOR = 2
 
 The margin keeps the directory from alternating between full and writable.
 """
+
+MAX_HEADROOM_BYTES = 8 * GIB
+"""A directory is filling once a tenth of its file system, and at most this much, would make it full."""
+_STEPS_PER_HEADROOM = 16
 
 
 class Reserve(Enum):
@@ -51,6 +57,11 @@ class LogDirectory:
         self.space = FileSystemSpace(total=0, free=0)
         self.min_free_bytes = max(min_free_bytes, 0)
         """The free space below which appends are rejected. The default depends on the file system's size."""
+        self.topic_min_free_bytes = 0
+        """The highest `min_free_bytes` of the topics here."""
+        self.on_filling: Callable[[], None] = lambda: None
+        """Called when the directory begins to be filling, and again whenever it has filled a step further."""
+        self._next_step_bytes = 0
         self._has_default_threshold = min_free_bytes < 0
         self._free_now = 0
         self._written_while_full = 0
@@ -86,6 +97,29 @@ class LogDirectory:
         return bool(self._full)
 
     @property
+    def min_free_to_wait_bytes(self) -> int:
+        """The free space below which the directory is filling."""
+        own_bytes = self.min_free_bytes * (RESUME_FACTOR if self._full else 1)
+        return max(own_bytes, self.topic_min_free_bytes) + self._headroom_bytes
+
+    @property
+    def is_filling(self) -> bool:
+        return self._free_now < self.min_free_to_wait_bytes
+
+    @property
+    def shortage_bytes(self) -> int:
+        """How much a filling directory should free. It includes a step, so as not to be due again at once."""
+        return self.min_free_to_wait_bytes + self._step_bytes - self._free_now if self.is_filling else 0
+
+    @property
+    def _headroom_bytes(self) -> int:
+        return min(MAX_HEADROOM_BYTES, self.space.total // 10)
+
+    @property
+    def _step_bytes(self) -> int:
+        return self._headroom_bytes // _STEPS_PER_HEADROOM
+
+    @property
     def is_stalled(self) -> bool:
         """Whether a flush is overdue, even if the directory is also full or offline."""
         return bool(self._stalled)
@@ -101,11 +135,19 @@ class LogDirectory:
             self._become_full()
         elif space.free > RESUME_FACTOR * self.min_free_bytes:
             self._full, self._written_while_full = "", 0
+        if not self.is_filling:
+            self._next_step_bytes = self.min_free_to_wait_bytes
+        elif space.free < self._next_step_bytes or not self._next_step_bytes:
+            self._filled_further()
+        else:
+            self._next_step_bytes = max(self._next_step_bytes, space.free - self._step_bytes)
         return self.state != before
 
     def wrote(self, size: int) -> bool:
         """Subtract `size` appended bytes from the free space, and return whether the state changed."""
         self._free_now -= size
+        if self._free_now < self._next_step_bytes:  # a fast producer would outrun the next measurement
+            self._filled_further()
         if self._full:
             self._written_while_full += size
         if self._full or self._free_now >= self.min_free_bytes:
@@ -167,6 +209,10 @@ class LogDirectory:
         """Raise StorageFailedError if the directory is offline."""
         if self._failed:
             raise StorageFailedError(self._failed)
+
+    def _filled_further(self) -> None:
+        self._next_step_bytes = self._free_now - self._step_bytes
+        self.on_filling()
 
     def _become_full(self) -> None:
         self._full = f"{self.path} has {self._free_now} bytes free; the minimum is {self.min_free_bytes}"

@@ -165,9 +165,9 @@ class Removals:
         """
         self._waiting.append(_Removal(self._clock.monotonic() + self._delay_s, remove))
 
-    async def carry_out(self) -> None:
-        """Run the removals that are due, or all of them if the disk is full, and then measure free space."""
-        due = self._take_due()
+    async def carry_out(self, *, is_urgent: bool = False) -> None:
+        """Run the removals that are due, and then measure free space. If `is_urgent`, all of them are."""
+        due = self._take_due(is_urgent=is_urgent or self._volume.is_full)
         if not due:
             return
         if self._volume.is_full:
@@ -180,10 +180,10 @@ class Removals:
         await self._volume.run_blocking(lambda: _remove_all(due))
         await self._volume.measure()
 
-    def _take_due(self) -> list[_Removal]:
+    def _take_due(self, *, is_urgent: bool) -> list[_Removal]:
         now = self._clock.monotonic()
         due = []
-        while self._waiting and (self._volume.is_full or self._waiting[0].due <= now):
+        while self._waiting and (is_urgent or self._waiting[0].due <= now):
             due.append(self._waiting.popleft())
         return due
 

@@ -74,6 +74,7 @@ def group_rules(members: Members, host: GroupHost) -> Rules:
         ),
         methods.DESCRIBE_GROUP_CONFIGS: Rule(whole_call(_check_describe_configs), between_servers=True),
         methods.ALTER_GROUP_CONFIGS: Rule(partial(_alter_configs, host), audited=True),
+        methods.LIST_READERS: BROKERS_ONLY,
         methods.ARBITRATE: BROKERS_ONLY,
         methods.WRITE_DEAD_LETTERS: BROKERS_ONLY,
     }
@@ -136,7 +137,10 @@ async def _commit_offsets(
 
 
 def _serves_retention(host: GroupHost, request: FetchOffsetsRequest) -> bool:
-    """Return whether each group is asked only about topics that name it in `retain_for`."""
+    """Return whether each group is asked only about topics that name it in `retain_for`.
+
+    Brokers of 0.8.0 ask like this, instead of with ListReaders.
+    """
 
     def is_named(group: str, topic_id: bytes) -> bool:
         topic = host.topics.image.topics.get(topic_id)

@@ -50,6 +50,7 @@ async def test_a_disk_that_hangs_does_not_keep_the_others_from_being_looked_afte
         [cast(OpenDirectory, hanging), cast(OpenDirectory, good)],
         open_rest=nothing_to_open,
         create_journal=nothing_to_open,
+        update_progress=nothing_to_open,
         clock=host.machine.clock,
         retention_clock=RetentionClock(host.machine.clock),
         retention_check_ms=3_600_000,
