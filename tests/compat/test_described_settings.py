@@ -7,15 +7,14 @@ import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from streamkeep import blocking
+from streamkeep_common.image import MIN_FEATURE_LEVEL
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.waiting import DEADLINE_S
-
-LEVEL_OF_0_4_0 = 18
 
 
 @pytest.fixture
 def cluster(monkeypatch):
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", LEVEL_OF_0_4_0)
+    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", MIN_FEATURE_LEVEL)
     with InProcessKafkaCluster() as cluster:
         cluster.create_topic("orders", partitions=1)
         yield cluster
@@ -28,15 +27,13 @@ def configs_of(kafka, kind, name):
 
 def test_the_sdk_copies_all_settings_of_a_topic(cluster):
     with blocking.Admin(cluster.bootstrap) as admin:
-        assert admin.describe_cluster().feature_level == LEVEL_OF_0_4_0
+        assert admin.describe_cluster().feature_level == MIN_FEATURE_LEVEL
         settings = {each.name: each.value for each in admin.describe_topic("orders").settings}
         admin.create_topic("copy", partitions=1, settings=settings)
         admin.alter_topic_settings("orders", set=settings)
         for name in ("copy", "orders"):
             described = admin.describe_topic(name).settings
             assert {each.name: each.value for each in described} == settings
-            # A server that is rolled back would not know it.
-            assert "share_dead_letters" not in [each.name for each in described if not each.is_default]
 
 
 def test_a_kafka_client_copies_all_configs_of_a_topic(cluster):

@@ -14,7 +14,7 @@ import pytest
 from google.protobuf.json_format import ParseDict
 
 from streamkeep import Admin, Producer, TopicPartition
-from streamkeep.errors import StreamkeepError
+from streamkeep_common.image import MIN_FEATURE_LEVEL
 from streamkeep_common.seams import Channel
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_proto.v1 import errors_pb2
@@ -79,7 +79,9 @@ def told_producers(partitions: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 async def test_everything_that_was_stored_is_there(opened: Opened) -> None:
     admin = opened.admin
-    assert (await admin.describe_cluster()).cluster_id == opened.cluster_id
+    described = await admin.describe_cluster()
+    assert described.cluster_id == opened.cluster_id
+    assert described.feature_level >= MIN_FEATURE_LEVEL
     topics = {topic.name: topic for topic in await admin.describe_topics()}
     assert topics.keys() == opened.topics.keys(), "deleted topics stay deleted"
     for name, before in opened.topics.items():
@@ -145,12 +147,9 @@ async def test_producers_and_topics_go_on(opened: Opened) -> None:
 
 
 @pytest.mark.parametrize("opened", [Path(__file__).parent / "0.1.0"], ids=["0.1.0"], indirect=True)
-async def test_a_topic_of_then_is_compacted_once_the_cluster_is_upgraded(opened: Opened) -> None:
+async def test_a_topic_of_then_can_be_compacted(opened: Opened) -> None:
     """It has every codec, tombstones, and records without a key, which go."""
     admin, compact = opened.admin, {"cleanup_policy": "compact", "max_compaction_lag_ms": "1"}
-    with pytest.raises(StreamkeepError, match="streamctl cluster upgrade"):
-        await admin.alter_topic_settings("codecs", set=compact)
-    await admin.upgrade_features()
     await admin.alter_topic_settings("codecs", set=compact)
     (before,) = (each for each in opened.partitions if each["topic"] == "codecs")
     last = {record[3]: record for record in before["records"] if record[3] is not None}

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from streamctl.main import cli
 from streamkeep import Admin, Client, Consumer
 from streamkeep.backup import Archive, open_bucket, restore_backup
-from streamkeep_common.image.features import BUCKET_RECOVERY_FEATURE_LEVEL
+from streamkeep_common.image import MIN_FEATURE_LEVEL
 from tests.compat.write_data import unpack
 from tests.compat.write_tier import BACKED_UP, COMMITTED_OFFSET, GROUP, LATER, TOPIC
 from tests.support.processes.cluster import Cluster
@@ -65,9 +65,9 @@ async def test_a_released_cluster_that_is_recovered_waits_until_it_is_told_where
     cluster = Cluster(tmp_path)
     recover = ["coordinator", "recover", "--force-new-cluster", "--yes", "--data-dir"]
     said = CliRunner().invoke(cli, [*recover, str(tmp_path / "coordinator-1")])
-    assert said.exit_code == 0 and "raises the feature level" in said.stderr, said.stderr
+    assert said.exit_code == 0 and "raises its feature level" in said.stderr, said.stderr
     async with cluster, Admin(cluster.bootstrap) as admin:
-        assert (await admin.describe_cluster()).feature_level == BUCKET_RECOVERY_FEATURE_LEVEL
+        assert (await admin.describe_cluster()).feature_level == MIN_FEATURE_LEVEL
         assert (await admin.describe_tier()).is_held
         await admin.enable_tier(bucket, moved=True)
         assert await values(cluster.bootstrap) == BACKED_UP + LATER

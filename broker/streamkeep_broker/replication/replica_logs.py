@@ -15,6 +15,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.holds import settings_in_force
 from streamkeep_common.image import PartitionImage, TopicImage
+from streamkeep_common.topics import INTERNAL_TOPICS
 
 _logger = logging.getLogger(__name__)
 
@@ -49,6 +50,9 @@ class ReplicaLogs:
         if log is not None:
             _check_epoch(log, image)
             log.settings = settings
+            if log.topic in INTERNAL_TOPICS:
+                # An upgrade renames a user's topic that had this name, but its directories keep the old one.
+                log.topic = topic.name
             # The broker may have been killed after it created the log, and before it reported the loss.
             return HostedLog(
                 log, is_lost=self._is_expected_to_have_data(image) and self._logs.is_still_lost(log)

@@ -70,12 +70,9 @@ class Participation:
             self._has_read = True
 
     def _is_voter(self) -> bool:
-        """Return whether this coordinator, with its current data directory, is a voter.
-
-        If the log has no quorum record (below feature level 2), this is the only coordinator, and so a voter.
-        """
+        """Return whether this coordinator, with its current data directory, is a voter."""
         quorum = self._driver.node.log.quorum
         if quorum is None:
-            return True
+            return False
         own = self._local.directory_id
         return any(each.voter and each.directory_id == own for each in quorum.members)

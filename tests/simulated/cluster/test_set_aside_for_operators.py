@@ -19,7 +19,6 @@ from streamkeep.errors import (
     InvalidRequestError,
     NotEnoughReplicasError,
     UnknownBrokerError,
-    UnsupportedFeatureError,
 )
 from streamkeep_broker.kafka.endpoints import controller_id, endpoints, offered_endpoints
 from streamkeep_proto.v1.metadata_pb2 import SLOW_DISK
@@ -212,7 +211,7 @@ def test_no_request_waits_for_a_broker_that_is_set_aside(has_only_replica):
     run_ward(story)
 
 
-def test_setting_aside_by_hand_keeps_the_rules_of_a_verdict(monkeypatch):
+def test_setting_aside_by_hand_keeps_the_rules_of_a_verdict():
     async def story(ward):
         alter = ward.admin.alter_set_aside
 
@@ -224,8 +223,6 @@ def test_setting_aside_by_hand_keeps_the_rules_of_a_verdict(monkeypatch):
 
         await ward.use()
         await ward.admin.create_topic("single", partitions=6, replication_factor=1)
-        await refused(UnsupportedFeatureError, "feature level 22", set_aside=[1])
-        await ward.admin.upgrade_features()
         await refused(UnknownBrokerError, "no broker 9", set_aside=[1, 9])
         await refused(InvalidRequestError, "switched off", set_aside=[1], enabled=False)
         await refused(InvalidRequestError, "both", set_aside=[1], take_back=[1001])
@@ -239,5 +236,4 @@ def test_setting_aside_by_hand_keeps_the_rules_of_a_verdict(monkeypatch):
         await alter(take_back=[1])
         await refused(InvalidRequestError, "1 in service and 1 aside", set_aside=[1])
 
-    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 21)
     run_ward(story, shards=2, coordinators=1)

@@ -176,8 +176,3 @@ def test_recovery_refuses_damage(data_dir: Path) -> None:
     flip(data_dir / SEGMENT, 200)
     result = recover(data_dir, "--force-new-cluster", "--yes")
     assert result.exit_code == ExitCode.FAILED and f"{SEGMENT} is damaged at byte" in result.stderr
-
-
-def test_a_recovery_that_cannot_hold_deletion_warns_of_it(data_dir: Path) -> None:
-    plan = json.loads(recover(data_dir, "--force-new-cluster", "--dry-run", "-o", "json").stdout)
-    assert "deletion-not-held" in {each["code"] for each in plan["details"]}

@@ -3,7 +3,7 @@
 import pytest
 
 from streamkeep_common.errors import InvalidRequestError
-from streamkeep_common.image.features import GAP_HISTORY_FEATURE_LEVEL
+from streamkeep_common.image import MIN_FEATURE_LEVEL
 from streamkeep_common.offset_gaps import known_gaps, may_precede_unknown_gap
 from streamkeep_coordinator.metadata import mirrors
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_WRITABLE
@@ -17,8 +17,8 @@ def history(gaps):
     return {"gaps": [{"start_offset": it.start, "end_offset": it.stop} for it in gaps], "is_complete": True}
 
 
-def mirror_with(gaps, level=GAP_HISTORY_FEATURE_LEVEL):
-    image = cluster(3, level)
+def mirror_with(gaps):
+    image = cluster(3, MIN_FEATURE_LEVEL)
     return carry_out(
         image, create(image, "t", state=TOPIC_MIRROR, link="link", generation=1, source_gaps=history(gaps))
     )

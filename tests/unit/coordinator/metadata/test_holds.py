@@ -5,7 +5,6 @@ import pytest
 from streamkeep.backup.plans import held_limits
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError
 from streamkeep_common.holds import settings_in_force
-from streamkeep_common.image.features import HOLD_FEATURE_LEVEL
 from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_coordinator.metadata.health import HealthCounter
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -21,9 +20,8 @@ from tests.unit.coordinator.metadata.test_defaults import Site
 LIMITS = {"retention_ms": 1000, "retention_bytes": 2000}
 
 
-def restored(level=HOLD_FEATURE_LEVEL):
+def restored():
     site = Site()
-    site.write(MetadataRecord(feature_level={"level": level}))
     site.create("t", KEEP_EVERYTHING, mirror={"state": TOPIC_MIRROR, "link": "link"})
     site.become("t", TOPIC_WRITABLE, promotions=[{}], held_retention=LIMITS)
     return site

@@ -9,7 +9,7 @@ from streamkeep_common.errors import (
     UnknownPartitionError,
     UnknownTopicError,
 )
-from streamkeep_common.image import MIRROR_FEATURE_LEVEL, SnapshotBuilder, difference, to_records
+from streamkeep_common.image import MIN_FEATURE_LEVEL, SnapshotBuilder, difference, to_records
 from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_coordinator.metadata.create import TopicDefaults, create_topics
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
@@ -55,7 +55,7 @@ def alter(image, name, state=TOPIC_MIRROR, **fields):
 
 @pytest.fixture
 def image():
-    image = cluster(3, MIRROR_FEATURE_LEVEL)
+    image = cluster(3, MIN_FEATURE_LEVEL)
     image = carry_out(image, create(image, "plain"))
     return carry_out(image, create(image, "mirror", state=TOPIC_MIRROR, link="link", origin_id=ORIGIN))
 

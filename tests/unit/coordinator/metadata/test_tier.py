@@ -3,7 +3,7 @@
 import pytest
 
 from streamkeep_common import errors
-from streamkeep_common.image import TIER_FEATURE_LEVEL, SnapshotBuilder, to_records
+from streamkeep_common.image import MIN_FEATURE_LEVEL, SnapshotBuilder, to_records
 from streamkeep_common.tier.names import ManifestName
 from streamkeep_coordinator.metadata.create import TopicDefaults, create_topics
 from streamkeep_coordinator.metadata.tier_pointers import alter_tiers
@@ -45,7 +45,7 @@ def uploaded(generation, end_offset):
 
 @pytest.fixture
 def image():
-    image = cluster(1, TIER_FEATURE_LEVEL)
+    image = cluster(1, MIN_FEATURE_LEVEL)
     image = carry_out(image, enable_tier(image, EnableTierRequest(url=URL)))
     image = carry_out(image, create(image, defaults=TopicDefaults(is_tiered=True)))
     return carry_out(image, alter(image, uploaded=uploaded(1, 100)))
@@ -94,6 +94,6 @@ def test_a_snapshot_keeps_the_bucket_and_the_pointers(image):
 
 
 def test_a_topic_is_tiered_only_with_a_bucket():
-    new = cluster(1, TIER_FEATURE_LEVEL)
+    new = cluster(1, MIN_FEATURE_LEVEL)
     assert create(new, settings={"tier": "on"}).answer.outcomes[0].error.code == errors_pb2.INVALID_SETTING
     assert not carry_out(new, create(new, defaults=TopicDefaults(is_tiered=True))).topic("t").is_tiered
