@@ -44,10 +44,8 @@ async def check_clients_and_brokers_refuse(cluster):
             await (await producer.send("orders", b"new"))
     code, said = await streamctl(cluster.bootstrap, "registry", "run", "--listen", reserve_address())
     assert code and UPGRADE_STEP in said, said
-    link = cluster.folder / "link.toml"
-    link.write_text(
-        f'name = "dr"\ntopics = ["orders"]\nsource = "{cluster.bootstrap}"\ndestination = "{cluster.bootstrap}"\n'
-    )
+    link, both = cluster.folder / "link.toml", cluster.bootstrap
+    link.write_text(f'name = "dr"\ntopics = ["orders"]\nsource = "{both}"\ndestination = "{both}"\n')
     code, said = await streamctl(cluster.bootstrap, "mirror", "run", link)
     assert code and UPGRADE_STEP in said, said
     with pytest.raises(AssertionError, match=STEP):  # It exits, and the error has its log.

@@ -29,6 +29,8 @@ NEED_NO_DRILL = {
     ("docs/operations/before-production.md", "The cluster"): "refers to backups and the rehearsal",
     ("docs/operations/defaults.md", "Topic defaults"): "sets a default, as every shop does",
     ("docs/operations/defaults.md", "Mirrors and backups"): "describes what their drills check",
+    ("docs/operations/older-releases.md", "From 0.7.0"): "refers to the upgrade",
+    ("docs/operations/older-releases.md", "From 0.4.0"): "refers to the upgrade",
     (UPGRADING, "From 0.7.0"): "refers to the upgrade",
     (UPGRADING, "From 0.6.0"): "refers to the upgrade",
     (UPGRADING, "From 0.5.0"): "refers to the upgrade",
