@@ -21,7 +21,7 @@ kind: ScaledObject
 metadata: {name: audit}
 spec:
   scaleTargetRef: {name: audit}
-  minReplicaCount: 1 # Without members, lag leaves out partitions without a commit, and offsets expire.
+  minReplicaCount: 1 # Without members, lag leaves out partitions without a commit.
   maxReplicaCount: 6 # The topic's partitions. Further consumers would be idle.
   # While the query has no result, keep the consumers.
   fallback: {failureThreshold: 3, replicas: 1, behavior: currentReplicasIfHigher}

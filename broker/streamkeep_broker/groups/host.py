@@ -39,7 +39,7 @@ from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, Error
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, GroupInfo, TopicOffsets
 
 EXPIRY_S = 600.0
-"""The interval between scans for expired offsets."""
+"""The interval between scans for expired and surplus groups."""
 GROUPS_AT_ONCE = 100
 """The number of groups checked for expired offsets before yielding to the event loop."""
 DELETED_PER_SCAN = 1_000

@@ -154,6 +154,6 @@ def _fixed_values(
         ("log.dirs", ",".join(map(str, settings.data_dirs)), ConfigType.LIST, "The log directories."),
         ("log.retention.hours", "168", ConfigType.INT, "The retention unless log.retention.ms is set."),
         ("node.id", str(settings.id), ConfigType.INT, "The broker's id."),
-        ("offsets.retention.minutes", str(offsets_minutes), ConfigType.INT, "How long unused offsets stay."),
+        ("offsets.retention.minutes", str(offsets_minutes), ConfigType.INT, "When an unused group is idle."),
         ("transaction.max.timeout.ms", str(timeout_ms), ConfigType.INT, "The longest transaction timeout."),
     ]

@@ -69,6 +69,8 @@ class Notices:
 
     def _report_problems(self, info: QueueInfo) -> None:
         problems = list(info.problems)
+        if info.expired:
+            problems.append(f"its topic has so far deleted {info.expired} jobs that it had not finished")
         if info.is_paused:
             problems.append("it is paused until `streamctl queue resume`")
         if info.pace.paused_for_ms:

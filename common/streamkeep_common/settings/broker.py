@@ -200,8 +200,8 @@ BROKER_SETTINGS = SettingsTable(
             "offset_retention_ms",
             duration(_MINUTE_MS, 10 * 365 * _DAY_MS),
             str(7 * _DAY_MS),
-            "A group's committed offsets expire after the group has had no members for this long. Default "
-            "7 days.",
+            "A group is idle after it has had no member and no commit for this long. It is then deleted if "
+            "it has no offsets, or if the cluster has more than about 10,000 idle groups. Default 7 days.",
         ),
         (
             "transaction_max_timeout_ms",

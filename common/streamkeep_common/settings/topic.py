@@ -61,7 +61,8 @@ TOPIC_ROWS = (
         "retention_ms",
         duration(0, _LONGEST_MS, special=_FOREVER),
         "604800000",
-        "A segment is deleted when its newest record is older than this. Default 7 days.",
+        "A segment is deleted when its newest record is older than this. If nobody sets it: 7 days from a "
+        "record's timestamp or arrival, and up to 30 more while a known reader has not finished it.",
         is_mirrored=True,
     ),
     TopicRow(
@@ -200,7 +201,7 @@ TOPIC_ROWS = (
         duration(0, _LONGEST_MS),
         "86400000",
         "How long a compacted topic retains a tombstone after the tombstone's first compaction. "
-        "Default 1 day.",
+        "If nobody sets it: 1 day, and up to 30 more while a known reader has not finished it.",
         is_mirrored=True,
     ),
     TopicRow(
@@ -247,8 +248,8 @@ TOPIC_ROWS = (
         _GROUPS,
         "",
         "The groups, queues, share groups, sinks (`connect.NAME`) and Streams applications that must "
-        "finish a record before it is deleted by age, or a tombstone before it is removed. Their offsets "
-        "in the topic never expire. retention_bytes does not wait for them.",
+        "finish a record before it is deleted by age, or a tombstone before it is removed, however "
+        "long that takes. retention_bytes does not wait for them.",
         is_mirrored=True,
     ),
 )

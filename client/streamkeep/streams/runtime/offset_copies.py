@@ -1,8 +1,8 @@
 """Backs up an application's committed offsets in the compacted topic `<app>.offsets`.
 
-A consumer group's offsets expire if it has no members for long enough. Without a backup, an application that
-was stopped for that long would process everything again. A backup is used only for a partition that has no
-committed offset.
+A stopped application's group may be deleted, by hand or among too many idle ones. Without a backup, the
+application would then process everything again. A backup is used only for a partition that has no committed
+offset.
 """
 
 from __future__ import annotations
