@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from streamctl.cluster import Cluster
 from streamctl.console.listing import topic_url
 from streamctl.console.summaries import Finding, ranked
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.retention.notices import KIND, OF_READERS, abridged
 from streamctl.reports.retention.survey import retention_notices
 from streamkeep.errors import AuthenticationFailedError, StreamkeepError
@@ -41,7 +41,8 @@ def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
             command = "" if each.command in shown else each.command
             shown.add(command)
             ending = ":" if command else " the command above for this topic." if each.command else "."
-            text = f"Reader {each.name} {each.value('summary')}{ending}"
+            subject = "Readers" if each.name == EVERY else f"Reader {each.name}"
+            text = f"{subject} {each.value('summary')}{ending}"
             yield ranked(Finding("idle", text, topic_url(each.topics[0], "groups"), "Topic", command), each)
         else:
             text = each.problem.replace("`", "")

@@ -418,26 +418,25 @@ time for which it collects records, such as `flush_seconds`.
 GROUP_STUCK = _notice("group-stuck", category="group", template="{amount} behind{obstacle}")
 """A group is over a minute behind, and does not commit."""
 
+READER_OVERTAKEN = _warning("reader-overtaken", category="retention", template="{summary}{quoted_command}")
+"""Records or tombstones were deleted before a reader had finished them. It ends when the reader goes on or is
+deleted, and for a loss to a filling disk after three days.
+"""
+
 READER_NEAR_LOSS = _warning("reader-near-loss", category="retention", template="{summary}{quoted_command}")
 """[Retention](retention.md) will soon delete what a reader needs."""
 
-READER_KEEPS_RECORDS = _notice("reader-keeps-records", category="retention", template="{summary}")
-"""A name in `retain_for` keeps records beyond retention."""
+READER_KEEPS_RECORDS = _notice(
+    "reader-keeps-records", category="retention", template="{summary}{quoted_command}"
+)
+"""Records wait for a reader beyond retention. The message has the command that releases them."""
 
 RETENTION_UNCHECKED = _warning(
     "retention-unchecked",
     category="retention",
     template="could not check whether retention endangers unread records: {reason}",
 )
-"""That check failed."""
-
-RETENTION_PARTLY_CHECKED = _warning(
-    "retention-partly-checked",
-    category="retention",
-    template="could not check all unread records of {amount} against retention, because a leader did "
-    "not answer",
-)
-"""A leader did not answer that check."""
+"""That check failed, or a leader did not answer it."""
 
 READERS_NOT_SHOWN = _notice(
     "readers-not-shown",

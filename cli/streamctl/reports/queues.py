@@ -18,6 +18,7 @@ from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.limits import MIB
 from streamkeep_common.queues import is_letter_of
 from streamkeep_common.settings.topic import retained_for
+from streamkeep_common.waiting import WAIT_MS, given_names, is_unset
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -45,8 +46,7 @@ RETENTION_WARNING = 0.5
 class QueueView(NamedTuple):
     """A queue's state at the time `now_ms`.
 
-    `retention_ms` is the retention of the queue's topic, or None if it is unlimited, unknown, or waits for
-    this queue.
+    `retention_ms` is how long the topic keeps an unfinished job, or None if that is unlimited or unknown.
     """
 
     info: QueueInfo
@@ -118,6 +118,8 @@ async def describe_queue(cluster: Cluster, name: str) -> QueueView:
         named = retained_for({each.name: each.value for each in settings.values()})
         if (info.definition.share_group or name) in named:
             retention_ms = -1
+        elif is_unset("retention_ms", given_names(settings.values())):
+            retention_ms += WAIT_MS
     except UnknownTopicError:  # `info.problems` already reports the missing topic.
         retention_ms = -1
     return QueueView(info, retention_ms if retention_ms >= 0 else None, cluster.client.clock.now_ms())

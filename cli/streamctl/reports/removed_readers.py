@@ -19,7 +19,7 @@ async def removal_losses(cluster: Cluster, topic: TopicInfo, after: Sequence[str
     before = retained_for(overrides_in(topic))
     if not (names := set(before) - set(after)):
         return []
-    removed = [each for each in await holders_of(cluster, topic) if each.name in names]
+    removed = [each for each in await holders_of(cluster, topic, only_named=True) if each.name in names]
     command = alter_command(topic.name, RETAIN_FOR, ",".join(dict.fromkeys((*before, *after))))
     text = (
         f"With this retain_for, topic '{topic.name}' deletes records without waiting for "

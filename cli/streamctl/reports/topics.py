@@ -72,7 +72,7 @@ class TopicDescription:
 _ByPartition = Mapping[TopicPartition, PartitionDescription]
 
 
-async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
+async def describe_topic(cluster: Cluster, name: str, *, with_holders: bool = True) -> TopicDescription:
     """Describe a topic. Raises CommandError, suggesting a similar name, if it does not exist."""
     info = await cluster.topic(name)
     required_isr = required_isr_of(info)
@@ -88,18 +88,24 @@ async def describe_topic(cluster: Cluster, name: str) -> TopicDescription:
     await _add_transactions(cluster, online)
     if info.is_tiered:
         await _add_tier(cluster, topic)
-    topic.holders.extend(await holders_of(cluster, info))
+    if with_holders:
+        topic.holders.extend(await holders_of(cluster, info))
     return topic
 
 
-async def holders_of(cluster: Cluster, topic: TopicInfo) -> list[Reader]:
-    """Return what each name in the topic's `retain_for` keeps."""
+async def holders_of(cluster: Cluster, topic: TopicInfo, *, only_named: bool = False) -> list[Reader]:
+    """Return the names in the topic's `retain_for`, and the other readers for which it keeps records."""
     policy = Policy.of(topic)
+    only_named = only_named or not policy.unset
+    if only_named and not policy.named:
+        return []
     try:
-        return await survey(cluster, [topic], only_named=True) if policy.named else []
-    except StreamkeepError as error:
-        cluster.warn(f"what retain_for keeps is unknown: {error.message or error}")
+        async with asyncio.timeout(cluster.client.request_timeout_s):
+            readers = await survey(cluster, [topic], only_named=only_named)
+    except (StreamkeepError, TimeoutError) as error:
+        cluster.warn(f"what the topic keeps for its readers is unknown: {str(error) or 'no answer'}")
         return [Reader(name, "", policy, is_hidden=True) for name in policy.named]
+    return [each for each in readers if each.is_named or each.held() or not each.is_measured]
 
 
 async def _add_tier(cluster: Cluster, topic: TopicDescription) -> None:

@@ -265,7 +265,10 @@ def test_emptying_a_topic_deletes_only_what_was_previewed_and_confirmed(open_as,
     expect(page.locator("#progress")).to_contain_text("The start of this range has been deleted")
 
 
-def test_only_a_shorter_retention_needs_a_confirmation(open_as, admin, topic):
+def test_only_a_shorter_retention_needs_a_confirmation(open_as, admin, cluster, topic):
+    with blocking.Producer(cluster.bootstrap, tls=cluster.tls) as producer:
+        producer.send(topic, b"").result()
+
     def change(user, value):
         (page := open_as(user, f"/topics/{topic}/settings")).get_by_role(
             "button", name="Change a setting"

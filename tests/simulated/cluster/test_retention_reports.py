@@ -22,7 +22,9 @@ def operator(stage):
 
 
 async def write(stage, ages_h, topic="t", **settings):
-    await stage.admin.create_topic(topic, partitions=1, settings=settings)
+    """The limits are stated, so they count from the timestamps, and wait only for named readers."""
+    stated = {"retention_ms": "7d", "delete_retention_ms": "1d"}
+    await stage.admin.create_topic(topic, partitions=1, settings=stated | settings)
     times_ms = [stage.client.clock.now_ms() - each * HOUR_MS for each in ages_h]
     keys = [b"%d" % each for each in range(len(times_ms))]
     async with Producer(stage.client) as producer:
@@ -100,6 +102,7 @@ async def test_nothing_is_said_of_old_records_that_cannot_be_lost_yet(stage):
 
 @staged()
 async def test_records_in_a_partition_without_a_commit_count_as_unread(stage):
+    await stage.admin.alter_topic_settings("in", set={"retention_ms": "7d"})
     await commit(stage, {"stopped": 0}, "in")
     async with Producer(stage.client) as producer:
         time_ms = stage.client.clock.now_ms() - 126 * HOUR_MS
@@ -124,18 +127,20 @@ async def test_text_names_ten_readers_and_counts_the_rest_and_json_lists_all(sta
     ] * 13
 
 
-@staged(offset_retention_ms="100s")
-async def test_the_expiry_of_offsets_is_announced_and_counts_from_when_the_last_member_left(stage):
-    await commit(stage, {"g": 0}, "in")
-    member = await stage.member()
-    await stage.sleep(60)
-    await member.close()
-    assert not await notices(stage)
-    await stage.sleep(60)
-    notice = (await notices(stage))["g"]
-    assert "its offsets may expire in 40 s" in notice.problem
-    await obey(stage, notice)
-    assert not await notices(stage)
+@staged()
+async def test_readers_that_have_been_overtaken_are_reported_until_they_go_on(stage):
+    await write(stage, [1] * 10)
+    await commit(stage, {"g": 2, "ahead": 6})
+    await stage.admin.create_queue("jobs", "t")
+    (await stage.admin.delete_records({("t", 0): 6})).values_or_raise()
+    await stage.sleep(30)
+    found = await notices(stage)
+    assert {name: each.code for name, each in found.items()} == dict.fromkeys(
+        ("g", "jobs"), "reader-overtaken"
+    )
+    assert "lost up to 4 records" in found["g"].problem and "6 records" in found["jobs"].problem
+    await commit(stage, {"g": 6})
+    assert "g" not in await notices(stage)
 
 
 @staged()

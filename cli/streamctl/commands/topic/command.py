@@ -208,15 +208,16 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     While a transaction is open, read-committed consumers stop at the last stable offset. It is then shown
     with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
 
-    Each name in retain_for is shown with its unread records, those of them that it keeps beyond retention,
-    and their estimated size in one replica. JSON then also has the list `retained_for`, with `name`, `type`,
-    `unread_records`, `retained_records`, `retained_bytes` and `state`. An unknown figure is null.
+    The names in retain_for, and the other readers for which records wait beyond retention, are shown with
+    their unread records, those that wait, their estimated size in one replica, and the command that releases
+    them. JSON then also has the list `retained_for`, with `name`, `type`, `unread_records`,
+    `retained_records`, `retained_bytes`, `state` and `release`. An unknown figure is null.
 
     A topic that has been mirrored between clusters also shows whether it is writable, frozen (closed to
     writes), a mirror (a read-only copy), or being promoted from a mirror to a writable topic.
     """
     from streamctl.reports import tier
-    from streamctl.reports.retention.notices import holders_table
+    from streamctl.reports.retention.notices import holder_fields, holders_table
     from streamctl.reports.topics import (
         describe_topic,
         partitions_table,
@@ -230,6 +231,9 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
         holders = [holders_table(found.holders)] if found.holders else []
         tables = summary_table(found), partitions_table(found), *tiered, *holders, settings_table(found)
         emit(invocation, topic_fields(found), *tables)
+        for holder in () if invocation.is_data else map(holder_fields, found.holders):
+            if holder["release"]:
+                note(f"To give up what waits for {holder['name']}, run `{holder['release']}`.")
         if found.info.deletion_hold.cause and not invocation.is_data:
             note("This topic's retention is suspended until you run `streamctl backup apply-retention`.")
 

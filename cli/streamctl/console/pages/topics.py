@@ -76,7 +76,7 @@ async def topics(visit: Visit) -> Values:
 
 @section.page("/topics/{topic}/partitions", "topic_partitions.html")
 async def partitions(visit: Visit) -> Values:
-    described = await describe_topic(visit.cluster, visit.topic)
+    described = await describe_topic(visit.cluster, visit.topic, with_holders=False)
     summary = (await visit.snapshot()).topics.get(visit.topic)
     history, span, charts = visit.console.sampler.history, visit.text("span"), []
     if summary is not None:

@@ -1,4 +1,4 @@
-"""Words what readers are about to lose, what they keep, and the remedies. This module performs no I/O."""
+"""Words what readers lose, what they keep, and the remedies. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -15,13 +15,20 @@ from streamctl.reports.retention.readers import WARNING_RATIO, Reader
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, exact_size_text, seconds_text, size_text
 from streamkeep_common.settings.topic import RETAIN_FOR, retained_for
+from streamkeep_common.waiting import WAIT_MS
 
 KIND = "retention"
 _MONTH_MS = 30 * 86_400_000
 READERS_NAMED = 10
 TOPICS_NAMED = 3
 """How many of one reader's notices are shown, so that a reader of many topics does not bury the others."""
-OF_READERS = {kinds.READER_NEAR_LOSS: "near a loss", kinds.READER_KEEPS_RECORDS: "keeping records"}
+GIVEN_UP_SHOWN_MS = 3 * 86_400_000
+"""How long a loss to a filling disk is reported after its readers have moved on: longer than a weekend."""
+OF_READERS = {
+    kinds.READER_OVERTAKEN: "with a loss",
+    kinds.READER_NEAR_LOSS: "near a loss",
+    kinds.READER_KEEPS_RECORDS: "keeping records",
+}
 """The notices about one reader and one topic, with the state of such readers."""
 
 
@@ -32,10 +39,20 @@ class _Risk(NamedTuple):
     reader: Reader
 
 
-def notices_of(readers: Sequence[Reader], offset_retention_ms: int | None) -> list[Problem]:
-    """Return the risks, the nearest first, and then who keeps records, by size."""
+def notices_of(readers: Sequence[Reader]) -> list[Problem]:
+    """Return the losses, then the risks, the nearest first, and then who keeps records, by size."""
     readers = [each for each in readers if not each.is_hidden]
-    risks = [risk for each in readers for risk in _risks(each, offset_retention_ms)]
+    found = [*_past_losses(readers), *_risk_notices(readers)]
+    holders = sorted(readers, key=lambda each: -sum(each.sizes(each.held())))
+    found += filter(None, map(_holding, holders))
+    if unknown := {each.policy.topic for each in readers if not each.is_measured}:
+        reason = f"a leader did not answer for {counted(len(unknown), 'topic')}"
+        found.append(kinds.RETENTION_UNCHECKED.of(EVERY, reason=reason))
+    return found
+
+
+def _risk_notices(readers: Sequence[Reader]) -> list[Problem]:
+    risks = [risk for each in readers for risk in _risks(each)]
     risks.sort(key=lambda each: each.left_ms)
     nearest = list(dict.fromkeys(each.reader.name for each in risks))[:READERS_NAMED]
     # The commands that are shown name no reader that is not shown. Later ones only add names.
@@ -46,15 +63,11 @@ def notices_of(readers: Sequence[Reader], offset_retention_ms: int | None) -> li
         lists = shown if risk.reader.name in nearest else whole
         advice, command = _remedy(risk, lists.get(risk.reader.policy.topic, ()))
         found.append(_notice(kinds.READER_NEAR_LOSS, risk.reader, f"{risk.text}; {advice}", command))
-    holders = sorted((it for it in readers if it.is_named), key=lambda it: -sum(it.sizes(it.overdue())))
-    found += (_notice(kinds.READER_KEEPS_RECORDS, each, text) for each in holders if (text := _holding(each)))
-    if unknown := {each.policy.topic for each in readers if not each.is_measured}:
-        found.append(kinds.RETENTION_PARTLY_CHECKED.of(EVERY, amount=counted(len(unknown), "topic")))
     return found
 
 
 def abridged(found: Sequence[Problem]) -> list[Problem]:
-    """Keep the first ten readers that are at risk and the first ten that keep records, and count the rest."""
+    """Keep the first ten readers of each kind of notice, and count the rest."""
     kept = [each for each in found if each.health_kind not in OF_READERS]
     for kind, state in OF_READERS.items():
         own = [each for each in found if each.health_kind is kind]
@@ -85,16 +98,57 @@ def _amount(reader: Reader, count: int, noun: str) -> str:
     return counted(count, noun)
 
 
+# --- losses ---
+
+
+def _past_losses(readers: Sequence[Reader]) -> Iterator[Problem]:
+    """Yield the readers that retention has overtaken. A mirror's readers read its source."""
+    readers = [each for each in readers if not each.policy.is_mirror]
+    overtaken = set()
+    for reader in readers:
+        if text := _loss(reader):
+            overtaken.add(reader.policy.topic)
+            cause = "; a filling disk has ended the waiting" if _given_up_ago_ms(reader) is not None else ""
+            command = "" if reader.is_named or reader.kind != "group" else release_command(reader)
+            advice = "; start it, or if it is no longer used, run" if command else ""
+            yield _notice(kinds.READER_OVERTAKEN, reader, f"{text}{cause}{advice}", command)
+    for topic, reader in {each.policy.topic: each for each in readers}.items():
+        if topic not in overtaken and (ago_ms := _given_up_ago_ms(reader)) is not None:
+            summary = (
+                f"of topic {topic} may have lost unread records {seconds_text(ago_ms / 1_000)} ago, because "
+                "a disk was filling; make room on it"
+            )
+            yield kinds.READER_OVERTAKEN.of(
+                EVERY, topics=[topic], summary=summary, command="", quoted_command=""
+            )
+
+
+def _loss(reader: Reader) -> str:
+    topic = reader.policy.topic
+    if missed := sum(reader.missed().values()):
+        return f"has lost up to {counted(missed, 'record')} of topic {topic}, deleted before it read them"
+    if reader.has_missed_jobs():
+        return (
+            f"has lost {counted(reader.expired, 'record')} of topic {topic}, deleted before it finished them"
+        )
+    if reader.may_have_missed_tombstones():
+        return f"may have lost deletions of topic {topic}, whose tombstones were removed before it read them"
+    return ""
+
+
+def _given_up_ago_ms(reader: Reader) -> int | None:
+    times_ms = (each.given_up_ago_ms for each in reader.logs.values())
+    return min((each for each in times_ms if each is not None and each < GIVEN_UP_SHOWN_MS), default=None)
+
+
 # --- risks ---
 
 
-def _risks(reader: Reader, offset_retention_ms: int | None) -> Iterator[_Risk]:
+def _risks(reader: Reader) -> Iterator[_Risk]:
     """Yield one risk for all that `retain_for` would end, and one for the size cap, which it would not."""
     policy, noun = reader.policy, "unread record" if reader.kind == "group" else "unfinished record"
     opening = f"has {_amount(reader, reader.unread_count(), noun)} in topic {policy.topic}"
-    if not reader.is_named and (losses := sorted(_losses(reader, offset_retention_ms))):
-        if not reader.unread_count():
-            opening = f"has stopped reading topic {policy.topic}"
+    if not reader.is_named and (losses := sorted(_near_losses(reader))):
         left_ms, _, setting = losses[0]
         yield _Risk(left_ms, ", and ".join([opening, *(text for _, text, _ in losses)]), setting, reader)
     largest = max(reader.sizes(reader.unread()), default=0)
@@ -106,25 +160,19 @@ def _risks(reader: Reader, offset_retention_ms: int | None) -> Iterator[_Risk]:
         yield _Risk(0 if largest >= policy.size_bytes else math.inf, text, "retention_bytes", reader)
 
 
-def _losses(reader: Reader, offset_retention_ms: int | None) -> Iterator[tuple[int, str, str]]:
+def _near_losses(reader: Reader) -> Iterator[tuple[int, str, str]]:
     """Yield the time left, the wording and the setting of each loss that is near."""
-    clocks = [
-        (setting, each.age_ms, each.limit_ms)
-        for setting, each in reader.ages.items()
-        if each.positions and not each.has_failed
-    ]
-    if reader.idle_ms is not None and offset_retention_ms is not None and not reader.policy.is_mirror:
-        clocks.append(("offset_retention_ms", reader.idle_ms, offset_retention_ms))
     events = {
         "retention_ms": "retention may delete the oldest",
         "delete_retention_ms": "compaction may remove tombstones among them",
-        "offset_retention_ms": "its offsets may expire",
     }
-    for setting, age_ms, limit_ms in clocks:
+    for setting, age_ms, limit_ms in reader.deadlines():
         if age_ms >= limit_ms * WARNING_RATIO:
             left_ms = max(0, limit_ms - age_ms)
             when = f"in {seconds_text(left_ms / 1_000)}" if left_ms else "at any moment"
-            yield left_ms, f"{events[setting]} {when}", setting
+            cannot_wait = setting in reader.policy.unset and setting not in reader.waits
+            cause = ", because a leader's disk is filling or its release is old" if cannot_wait else ""
+            yield left_ms, f"{events[setting]} {when}{cause}", setting
 
 
 def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
@@ -134,11 +182,9 @@ def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
         return f"the topic is a mirror, so raise its {risk.setting} in the source cluster", ""
     if risk.setting != "retention_bytes" and risk.reader.name in names:
         return advice, alter_command(policy.topic, RETAIN_FOR, ",".join(names))
-    if risk.setting == "offset_retention_ms":
-        return "start the group, or raise the brokers' offset_retention_ms", ""
     limit = "-1"
     if risk.setting == "delete_retention_ms":  # It has no value for "forever".
-        limit = duration_text(policy.ages_ms[risk.setting] + _MONTH_MS)
+        limit = duration_text((risk.reader.ages | risk.reader.waits)[risk.setting].limit_ms + _MONTH_MS)
     return advice, alter_command(policy.topic, risk.setting, limit)
 
 
@@ -157,35 +203,57 @@ def _lists(risks: Sequence[_Risk]) -> dict[str, tuple[str, ...]]:
 
 
 def alter_command(topic: str, setting: str, value: str) -> str:
-    change = ["--set", f"{setting}={value}"]
-    words = [*change, "--", topic] if topic.startswith("-") else [topic, *change]
-    return shlex.join(["streamctl", "topic", "alter", *words])
+    return _command("topic alter", [topic], ["--set", f"{setting}={value}"])
 
 
-# --- what named readers keep ---
+def _command(verb: str, names: Sequence[str], options: Sequence[str] = ()) -> str:
+    looks_like_option = any(each.startswith("-") for each in names)
+    words = [*options, "--", *names] if looks_like_option else [*names, *options]
+    return shlex.join(["streamctl", *verb.split(), *words])
 
 
-def _holding(reader: Reader) -> str:
-    topic, overdue = reader.policy.topic, reader.overdue()
-    amount = _amount(reader, sum(overdue.values()), "record")
+# --- what readers keep ---
+
+
+def release_command(reader: Reader) -> str:
+    """Return the command after which the topic no longer waits for this reader in the way that it does."""
+    policy = reader.policy
+    if reader.is_named:
+        others = (each for each in policy.named if each != reader.name)
+        return alter_command(policy.topic, RETAIN_FOR, ",".join(others))
+    if reader.kind == "group":
+        return _command("group delete-offsets", [reader.name, policy.topic])
+    return _command("queue delete" if reader.kind == "queue" else "group delete", [reader.name])
+
+
+def _holding(reader: Reader) -> Problem | None:
+    topic, held = reader.policy.topic, reader.held()
+    amount = _amount(reader, sum(held.values()), "record")
     if "retention_ms" in reader.ages:
-        amount += f" (about {size_text(sum(reader.sizes(overdue)))})"
+        amount += f" (about {size_text(sum(reader.sizes(held)))})"
     else:
         amount = f"the tombstones among {amount}"
-    if not reader.offsets:
+    if reader.is_named and not reader.offsets:
         lack = "has no offsets there" if reader.kind else "matches no group"
-        so_far = f", so far {amount} beyond retention" if overdue else ""
-        return (
+        so_far = f", so far {amount} beyond retention" if held else ""
+        text = (
             f"is in retain_for of topic {topic}, but {lack}, and so keeps every record{so_far}; "
             "start that reader, or correct the name"
         )
-    if not overdue:
-        return ""
-    return f"keeps {amount} of topic {topic} beyond retention, until it finishes them or leaves retain_for"
+        return _notice(kinds.READER_KEEPS_RECORDS, reader, text)
+    if not held:
+        return None
+    limit = "" if reader.is_named else f" for up to {WAIT_MS // 86_400_000} days"
+    text = f"keeps {amount} of topic {topic}{limit} beyond retention, until it finishes them"
+    if reader.policy.is_mirror:
+        return _notice(kinds.READER_KEEPS_RECORDS, reader, f"{text} in the source cluster")
+    return _notice(
+        kinds.READER_KEEPS_RECORDS, reader, f"{text}; to give them up, run", release_command(reader)
+    )
 
 
 def holder_fields(reader: Reader) -> dict[str, Cell]:
-    """Return the JSON fields of a name in `retain_for`. A figure that is unknown is None."""
+    """Return the JSON fields of a reader that a topic waits for. A figure that is unknown is None."""
     overdue, is_known = reader.overdue(), reader.is_measured
     has_size = is_known and ("retention_ms" in reader.ages or not overdue)
     return {
@@ -195,13 +263,14 @@ def holder_fields(reader: Reader) -> dict[str, Cell]:
         "retained_records": sum(overdue.values()) if is_known else None,
         "retained_bytes": sum(reader.sizes(overdue)) if has_size else None,
         "state": _state(reader),
+        "release": release_command(reader) if overdue and not reader.policy.is_mirror else None,
     }
 
 
 def _state(reader: Reader) -> str:
     if reader.is_hidden:
         return "unknown"
-    if not reader.offsets:
+    if reader.is_named and not reader.offsets:
         return Alarming("no offsets" if reader.kind else "no such group")
     return "holding" if reader.overdue() else "ok" if reader.is_measured else "unknown"
 
@@ -211,6 +280,6 @@ def holders_table(readers: Sequence[Reader]) -> Table:
     for fields in map(holder_fields, readers):
         if isinstance(size_bytes := fields["retained_bytes"], int):
             fields["retained_bytes"] = size_text(size_bytes)
-        rows.append(list(fields.values()))
+        rows.append([value for name, value in fields.items() if name != "release"])
     columns = ("RETAINED FOR", "TYPE", "UNREAD", "BEYOND RETENTION", "SIZE", "STATE")
     return Table(columns, rows, optional=["TYPE"])

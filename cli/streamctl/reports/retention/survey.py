@@ -13,20 +13,19 @@ from streamctl.reports.group_health import Commits, assigned_to
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.reports.retention.notices import notices_of
-from streamctl.reports.retention.readers import WARNING_RATIO, Policy, Reader, logs_of
+from streamctl.reports.retention.readers import Leader, Policy, Reader, logs_of
 from streamctl.text import seconds_text
 from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.mirror.config import STATE_PREFIX
 from streamkeep_common.errors import AuthenticationFailedError, AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
-from streamkeep_common.settings.broker import BROKER_SETTINGS
 from streamkeep_common.topics import INTERNAL_PREFIX, PROVISIONAL_METADATA, SCHEDULES_SUFFIX
 from streamkeep_common.unread_ages import find_ages
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep_proto.v1.broker_pb2 import ListedOffset, LogDirReplica
+    from streamkeep_proto.v1.broker_pb2 import ListedOffset
     from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
     from streamkeep_proto.v1.groups_pb2 import GroupListing
     from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -44,8 +43,7 @@ async def retention_notices(
     """Return the notices about the readers of these topics, or one that says why they were not checked."""
     try:
         async with asyncio.timeout(timeout_s):
-            readers = await survey(cluster, topics)
-            return notices_of(readers, await _offset_retention_ms(cluster, readers))
+            return notices_of(await survey(cluster, topics))
     except AuthenticationFailedError:
         raise
     except StreamkeepError as error:
@@ -67,7 +65,7 @@ async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: b
     await _add_logs(cluster, visible, [each for each in topics if each.name in read])
     for each in visible:
         each.begin_searches()
-    searches = [search for each in visible for search in each.ages.values()]
+    searches = [search for each in visible for search in each.searches()]
     await find_ages(searches, partial(_look_up, cluster), cluster.client.clock.now_ms())
     return readers
 
@@ -80,12 +78,11 @@ async def _readers(cluster: Cluster, policies: Mapping[str, Policy], *, only_nam
     for error in commits.failed.values():
         if not isinstance(error, UnknownGroupError | AuthorizationFailedError):
             raise error
-    now_ms = cluster.client.clock.now_ms()
     found = {
         (each.name, each.policy.topic): each
         for name, own in commits.succeeded.items()
         if name in listed
-        for each in _of_commits(listed[name], own, policies, now_ms)
+        for each in _of_commits(listed[name], own, policies)
     }
     found |= await _without_commits(cluster, listed, commits, policies)
     # A queue knows how many of its jobs wait, so its description replaces what its commits have said.
@@ -151,26 +148,26 @@ def _of_queue(info: QueueInfo, kind: str, policies: Mapping[str, Policy]) -> Ite
     if info.partitions and (policy := policies.get(info.definition.topic)):
         offsets = {each.partition: each.start_offset for each in info.partitions}
         count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
-        yield Reader(name, kind, policy, offsets, count)
+        yield Reader(name, kind, policy, offsets, count, info.expired)
     letters = policies.get(info.definition.dead_letters)
     if letters and name in letters.named and info.HasField("letters_start_offset"):
         yield Reader(name, kind, letters, {0: info.letters_start_offset})
 
 
-def _of_commits(
-    group: GroupListing, commits: Commits, policies: Mapping[str, Policy], now_ms: int
-) -> Iterator[Reader]:
+def _of_commits(group: GroupListing, commits: Commits, policies: Mapping[str, Policy]) -> Iterator[Reader]:
     readers: dict[str, Reader] = {}
+    name, kind = group.share_group or group.group, _kind(group)
     for (topic, number), commit in commits.items():
-        if topic not in policies or commit.metadata == PROVISIONAL_METADATA:
+        # A provisional commit says nothing of the group's progress, but makes it a known reader.
+        is_provisional = commit.metadata == PROVISIONAL_METADATA
+        if topic not in policies or (is_provisional and not policies[topic].unset):
             continue
         if topic not in readers:
-            readers[topic] = Reader(group.share_group or group.group, _kind(group), policies[topic])
-        reader = readers[topic]
-        reader.offsets[number] = commit.offset
-        if reader.kind == "group" and commit.commit_time_ms and not (group.members or reader.is_named):
-            idle_ms = now_ms - max(commit.commit_time_ms, group.empty_since_ms)
-            reader.idle_ms = max(reader.idle_ms or 0, idle_ms)
+            readers[topic] = Reader(
+                name, kind, policies[topic], is_stopped=kind == "group" and not group.members
+            )
+        if not is_provisional:
+            readers[topic].offsets[number] = commit.offset
     yield from readers.values()
 
 
@@ -178,11 +175,15 @@ async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequenc
     """Ask for the logs after the offsets, so that a commit in between does not seem to be beyond the end."""
     led = {TopicPartition(it.name, each.partition): each.leader for it in topics for each in it.partitions}
     brokers = sorted(set(led.values()) - {0})
-    replicas = await cluster.admin.replica_sizes(brokers) if brokers else {}
-    leaders: dict[TopicPartition, LogDirReplica] = {
-        name: replicas[name][leader] for name, leader in led.items() if leader in replicas.get(name, {})
+    dirs = (await cluster.admin.describe_all_log_dirs(brokers)).succeeded if brokers else {}
+    leaders = {
+        name: Leader(replica, directory)
+        for broker, directories in dirs.items()
+        for directory in directories
+        for replica in directory.replicas
+        if led.get(name := TopicPartition(replica.topic, replica.partition)) == broker
     }
-    logs = {each.name: logs_of(each, leaders) for each in topics}
+    logs = {each.name: logs_of(each, leaders, cluster.client.clock.now_ms()) for each in topics}
     for reader in readers:
         reader.logs = logs[reader.policy.topic]
     behind = sorted({name for each in readers for name in each.positions()})
@@ -205,19 +206,3 @@ async def _look_up(cluster: Cluster, lookups: Collection[_Lookup]) -> dict[_Look
         for questions in calls.values()
         for name, found in (await cluster.admin.list_offsets(questions)).succeeded.items()
     }
-
-
-async def _offset_retention_ms(cluster: Cluster, readers: Sequence[Reader]) -> int | None:
-    """Return the brokers' shortest `offset_retention_ms`, or None if it is unknown or concerns nobody."""
-    idle_ms = max((each.idle_ms or 0 for each in readers), default=0)
-    if not idle_ms:
-        return None
-    alive = [each.broker_id for each in (await cluster.admin.describe_cluster()).brokers if not each.fenced]
-    answers = (
-        (await cluster.admin.describe_settings_of_brokers(alive)).succeeded if cluster.sees_servers else {}
-    )
-    limits_ms = [int(each["offset_retention_ms"].value) for each in answers.values()]
-    usual_ms = int(BROKER_SETTINGS["offset_retention_ms"].default or 0)
-    if not limits_ms and idle_ms >= usual_ms * WARNING_RATIO:
-        cluster.warn("The expiry of offsets was not checked, because the brokers' settings cannot be read.")
-    return min(limits_ms, default=None)

@@ -26,5 +26,5 @@ def test_a_count_that_may_span_a_forgotten_gap_is_an_upper_bound(state, generati
     logs = {TopicPartition("t", 0): Log(0, offsets, offsets, record_bytes=1)}
     reader = Reader("q", "queue", Policy.of(topic), {0: 0}, offsets, logs=logs)
     assert holder_fields(reader)["unread_records"] == offsets
-    text = notices_of([reader], None)[0].problem
+    text = notices_of([reader])[0].problem
     assert (f"up to {offsets} unfinished" in text, "failover" in text) == (is_bound, is_bound)
