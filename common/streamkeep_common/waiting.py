@@ -16,6 +16,7 @@ WAIT_MS = 30 * 86_400_000
 """How long beyond a limit that is unset a record or a tombstone waits for the known readers."""
 
 AgeLimit = Literal["retention_ms", "delete_retention_ms"]
+AGE_LIMITS: tuple[AgeLimit, ...] = ("retention_ms", "delete_retention_ms")
 
 
 def is_unset(limit: AgeLimit, given: Container[str]) -> bool:

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from streamkeep._topics import compacted
+from streamkeep.admin.settings import overrides_in
 from streamkeep.blocking import Admin, Producer
 from streamkeep.errors import (
     InvalidTimestampError,
@@ -303,6 +304,21 @@ def test_results_of_old_events_are_not_lost_to_retention_unnoticed(cluster, capl
         assert admin.describe_topic_settings(f"{source}-out")["retention_ms"].value == "-1"
     (warning,) = [each for each in caplog.messages if "retention_ms" in each]
     assert f"'{short_lived}'" in warning
+
+
+@pytest.mark.parametrize(
+    ("inputs", "expected"),
+    [([None], None), (["7d"], 7), ([None, "1d"], None), ([None, "10d"], 37), ([None, "90d"], 90)],
+)
+def test_an_output_leaves_its_retention_unset_where_its_longest_input_does(cluster, inputs, expected):
+    sources = [cluster.topic(settings={"retention_ms": each} if each else {}) for each in inputs]
+    app = App(sources[0])
+    for source in sources:
+        app.stream(source, value=int).to(f"{sources[0]}-out")
+    app.run(cluster.bootstrap, until="end")
+    with Admin(cluster.bootstrap) as admin:
+        stated = overrides_in(admin.describe_topic(f"{sources[0]}-out")).get("retention_ms")
+    assert stated == (expected and str(expected * 86_400_000))
 
 
 def test_a_view_sees_partitions_that_are_added(cluster, topic, monkeypatch):

@@ -163,8 +163,8 @@ REPLACED: Final = Kind(
 RETENTION_HELD: Final = Kind(
     "retention-held",
     _WARNING,
-    "{topics} get retention_ms=-1 and retention_bytes=-1, so that no restored record is deleted; to apply "
-    "their retention again, run `{command}`",
+    "{topics} get a hold on deletion, so that no restored record is deleted; to apply their retention "
+    "again, run `{command}`",
 )
 SETTINGS_UNCHECKED: Final = Kind(
     "settings-unchecked",

@@ -17,6 +17,7 @@ from streamkeep_common.mirroring import RESTORE_LINK_PREFIX, is_being_restored
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
 from streamkeep_common.settings.topic import LOCAL_SETTINGS, TIER_SETTINGS, TopicSettings, retained_for
 from streamkeep_common.topics import KEEP_EVERYTHING, SCHEMAS_TOPIC, check_topic_name
+from streamkeep_common.waiting import is_unset
 from streamkeep_proto.v1.backup_pb2 import BackupTopic, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -87,11 +88,17 @@ def taken_error(taken: Collection[TopicInfo]) -> BackupError:
 
 
 def held_retention(backup: StoredBackup, source: str) -> HeldRetention | None:
-    """Return the limits by which the topic would delete records, if it has any."""
-    values = TopicSettings.of(next(_topics(backup, {source}))[1].settings)
+    """Return the limits by which the topic would delete records, if it has any.
+
+    A `retention_ms` that was unset counts as -1, which stands for nothing to set again. It stays unset, so
+    that it still waits for readers, and only the hold suspends it.
+    """
+    saved = next(_topics(backup, {source}))[1].settings
+    values = TopicSettings.of(saved)
     if not values.deletes or values.retention_ms == values.retention_bytes == -1:
         return None
-    return HeldRetention(retention_ms=values.retention_ms, retention_bytes=values.retention_bytes)
+    retention_ms = -1 if is_unset("retention_ms", saved) else values.retention_ms
+    return HeldRetention(retention_ms=retention_ms, retention_bytes=values.retention_bytes)
 
 
 def limits_of(held: HeldRetention) -> dict[str, str]:
@@ -116,6 +123,8 @@ def new_topic(
     }
     if held_retention(backup, source) is not None:
         settings |= KEEP_EVERYTHING
+        if is_unset("retention_ms", saved.settings):
+            del settings["retention_ms"]
     topic = NewTopic(name=name, partitions=len(point.partitions), settings=settings)
     # A config that stands for a setting is only another spelling of its value, which may differ here.
     topic.kafka_configs.update(

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from streamkeep_common.settings.topic import TopicSettings
+from streamkeep_common.waiting import AGE_LIMITS
 
 _EFFECTS = {
     "retention_ms": "deletes older records",
@@ -14,7 +15,6 @@ _EFFECTS = {
     "delete_retention_ms": "deletes tombstones sooner",
     "min_compaction_lag_ms": "deletes replaced records sooner",
 }
-_WAITING_IF_UNSET = ("retention_ms", "delete_retention_ms")
 
 
 class Tightening(NamedTuple):
@@ -48,7 +48,7 @@ def tightenings(
         limit = getattr(new, name)
         if is_lowered(old, new, name):
             yield _lowering(name, getattr(old, name), limit)
-        elif name in _WAITING_IF_UNSET and name in newly_stated and limit >= 0:
+        elif name in AGE_LIMITS and name in newly_stated and limit >= 0:
             yield Tightening(name, f"{_EFFECTS[name]} without waiting for readers", age_ms=limit)
 
 

@@ -19,6 +19,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.defaults import BUILT_IN
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import (
     MIRROR_STATES,
@@ -29,6 +30,7 @@ from streamkeep_common.mirroring import (
 )
 from streamkeep_common.offset_gaps import bounded
 from streamkeep_common.topics import check_topic_name
+from streamkeep_common.waiting import AGE_LIMITS, WAIT_MS, is_unset
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.holds import hold_after_mirroring, hold_records
 from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
@@ -50,6 +52,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorRecord,
     OffsetGap,
     ProducerIdsRecord,
+    SettingRecord,
     TopicState,
 )
 
@@ -111,11 +114,28 @@ def _drafted(
         mirrors.append(mirror)
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
+        draft.write(*_limits_for_waiting(topic, draft.image.topics[topic.topic_id]))
         draft.write(*cut_pointers(topic, change.cuts))
         draft.write(*hold_records(topic, hold_after_mirroring(topic, change)))
     if any(each.state == TOPIC_MIRROR for each in mirrors):
         draft.write(*separate_producer_ids(image))
     return draft, AlterMirrorsResponse(mirrors=mirrors)
+
+
+def _limits_for_waiting(before: TopicImage, after: TopicImage) -> list[MetadataRecord]:
+    """Keep what a promoted mirror's readers have not read, if its cluster has a default for an age limit.
+
+    The limit cannot stay unset there, and so stops waiting. It is set to the longest wait instead.
+    """
+    return [
+        MetadataRecord(
+            setting=SettingRecord(
+                topic_id=after.topic_id, name=name, value=str(int(BUILT_IN[name]) + WAIT_MS)
+            )
+        )
+        for name in AGE_LIMITS
+        if is_unset(name, before.settings) and not is_unset(name, after.settings)
+    ]
 
 
 def new_mirror(topic: TopicImage, partitions: int, change: MirrorChange) -> MetadataRecord:

@@ -41,6 +41,7 @@ from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.settings.topic import retained_for
 from streamkeep_common.topics import offsets_topic
+from streamkeep_common.waiting import WAIT_MS, given_names, is_unset
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic
 
 _COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "64MiB"}
@@ -78,14 +79,23 @@ async def _output_topic_settings(admin: ClusterAdmin, layout: Layout) -> dict[st
     This is the longest retention of the topics read as streams or, if there are none, of those read as
     tables. It is unlimited if one of them never expires. It is also unlimited if event times are extracted
     from record values, because results may then have timestamps far older than their input records.
+    It stays unset if the longest one is.
     """
     sources = [
         step for step in layout.graph.steps if step.role is Role.SOURCE and step.topic in layout.external
     ]
     timed = [step for step in sources if not step.is_table] or sources
     limits = await _retentions_ms(admin, (step.topic for step in timed))
-    is_limited = all(step.topic in limits and step.config is None for step in timed)
-    return {"retention_ms": str(max(limits.values(), default=-1) if is_limited else -1)}
+    if not (timed and all(step.topic in limits and step.config is None for step in timed)):
+        return {"retention_ms": "-1"}
+    longest_ms = max(limits.values())
+    for topic, limit_ms in limits.items():
+        if is_unset("retention_ms", given_names((await admin.describe_topic_settings(topic)).values())):
+            # Its records wait for readers. Results do too, or else stay for as long as that can take.
+            return (
+                {} if limit_ms == longest_ms else {"retention_ms": str(max(longest_ms, limit_ms + WAIT_MS))}
+            )
+    return {"retention_ms": str(longest_ms)}
 
 
 class RetentionWarnings:

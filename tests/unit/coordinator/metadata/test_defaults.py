@@ -11,6 +11,7 @@ from streamkeep_common import errors
 from streamkeep_common.image import SnapshotBuilder, apply, difference, to_records
 from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, ERASURE_FEATURE_LEVEL
 from streamkeep_common.settings import TopicSettings
+from streamkeep_common.waiting import AGE_LIMITS
 from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
 from streamkeep_coordinator.metadata.create import create_topics
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
@@ -246,7 +247,8 @@ def test_a_mirror_has_its_sources_values_before_and_after_a_failover_and_a_failb
     assert destination.values() == expected
     destination.become("t", TOPIC_PROMOTING)
     destination.become("t", TOPIC_WRITABLE, promotions=[{"partition": 0}])
-    assert destination.values() == expected
+    longest_waits = {name: "37d" if name == "retention_ms" else "31d" for name in WEAK.keys() & AGE_LIMITS}
+    assert destination.values() == {"t": TopicSettings.of(carried | local | longest_waits)}
     destination.alter("t", unset=["retention_ms"])
     assert destination.told("t", "retention_ms") == ("1000", FROM_CLUSTER)
     before = source.values()

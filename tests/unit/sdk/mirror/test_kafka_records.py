@@ -73,6 +73,11 @@ def test_known_configs_are_mapped_and_the_topics_other_ones_are_listed():
     assert settings_of(configs) == (mapped, ["flush.ms=10", "segment.ms=soon"])
 
 
+@pytest.mark.parametrize(("is_own", "settings"), [(True, {"retention_ms": "604800000"}), (False, {})])
+def test_seven_days_stay_unset_unless_the_topic_states_them(is_own, settings):
+    assert settings_of([KafkaConfig("retention.ms", "604800000", is_own)]) == (settings, [])
+
+
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_topic_without_a_cleanup_policy_keeps_its_records_whatever_its_retention(order):
     configs = [

@@ -23,6 +23,7 @@ from streamkeep_common.records import LOG_APPEND_TIME, Codec
 from streamkeep_common.records.compacted import NO_TIMESTAMP, Stamp, compacted_frame
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
+from streamkeep_common.waiting import AGE_LIMITS
 
 EPOCH = 1
 """The source leader epoch that is recorded for every batch from Kafka. Kafka's own leader epochs are not
@@ -180,7 +181,8 @@ def codec_of(batches: bytes) -> Codec:
 
 def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[str]]:
     """Convert a Kafka topic's configs to Streamkeep settings. Returns the settings that differ from
-    Streamkeep's defaults, and, as NAME=VALUE, the configs set on the topic that cannot be converted.
+    Streamkeep's defaults or are the topic's own age limits, and, as NAME=VALUE, the configs set on the topic
+    that cannot be converted.
     """
     by_name = {config.name: config for config in configs}
     if "cleanup.policy" in by_name and not by_name["cleanup.policy"].value.strip():
@@ -189,7 +191,9 @@ def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[st
     for config in by_name.values():
         if (row := TOPIC_CONFIGS.get(config.name)) is not None:
             with suppress(InvalidSettingError):
-                if (value := row.to_setting(config.value)) != _DEFAULTS[row.setting]:
+                value = row.to_setting(config.value)
+                # A limit that somebody has set may be a deadline for erasure, and must not wait for readers.
+                if value != _DEFAULTS[row.setting] or (config.is_own and row.setting in AGE_LIMITS):
                     settings[row.setting] = value
                 continue
         if config.is_own or row is not None:
