@@ -34,6 +34,8 @@ class Broker(Protocol):
     @property
     def rack(self) -> str: ...
     @property
+    def boot_id(self) -> str: ...
+    @property
     def draining(self) -> bool: ...
     @property
     def fenced(self) -> bool: ...
@@ -51,6 +53,21 @@ def siblings(brokers: Iterable[Broker]) -> dict[int, frozenset[int]]:
     return {each: frozenset(ids - {each}) for ids in machines.values() if len(ids) > 1 for each in ids}
 
 
+def shared_kernels(brokers: Iterable[Broker]) -> list[frozenset[int]]:
+    """Return the groups of brokers that run on one kernel, as the pods of a node do.
+
+    There are none while all live brokers share it, as on a laptop, where nothing can be kept apart.
+    """
+    kernels: dict[str, set[int]] = {}
+    live: set[str] = set()
+    for each in brokers:
+        if each.boot_id:
+            kernels.setdefault(each.boot_id, set()).add(each.broker_id)
+            if not (each.fenced or each.draining):
+                live.add(each.boot_id)
+    return [frozenset(ids) for ids in kernels.values() if len(ids) > 1] if len(live) > 1 else []
+
+
 def machine_count(brokers: Sequence[Broker]) -> int:
     """Return the number of machines on which these brokers run."""
     others = siblings(brokers)
@@ -63,20 +80,26 @@ def internal_replicas(available: Sequence[Broker]) -> int:
 
 
 class Racks:
-    """The racks of a cluster. A broker without a rack is a rack of its own.
+    """The racks of a cluster. Among the brokers without a rack, each machine is a rack of its own.
 
     `members` are the brokers that should hold replicas: all but the drained ones. A fenced broker is a
-    member, because most outages are short.
+    member, because most outages are short. `neighbors` are the other brokers of each one's machine: its
+    `siblings`, and with `by_kernel` all that share its kernel.
     """
 
-    def __init__(self, brokers: Iterable[Broker]) -> None:
+    def __init__(self, brokers: Iterable[Broker], *, by_kernel: bool = True) -> None:
         self._rack_of: dict[int, str | int] = {}
         self._sizes: Counter[str | int] = Counter()
         self.members: dict[int, None] = {}
         brokers = sorted(brokers, key=lambda each: each.broker_id)
         self.siblings = siblings(brokers)
+        self.neighbors = dict(self.siblings)
+        kernel_of = {each: ids for ids in (shared_kernels(brokers) if by_kernel else ()) for each in ids}
+        for number, ids in kernel_of.items():
+            self.neighbors[number] = ids.union(self.siblings.get(number, ())) - {number}
         for broker in brokers:
-            rack = self._rack_of[broker.broker_id] = broker.rack or broker.broker_id
+            machine = min(kernel_of.get(broker.broker_id, (broker.broker_id,)))
+            rack = self._rack_of[broker.broker_id] = broker.rack or machine
             if not broker.draining:
                 self.members[broker.broker_id] = None
                 self._sizes[rack] += 1
@@ -92,9 +115,9 @@ class Racks:
 
     def allows(self, replicas: Sequence[int], source: int, destination: int) -> bool:
         """Return whether a replica can move to `destination` without crowding a rack or a machine."""
-        if destination in self.siblings:
-            joined = self.siblings[destination].intersection(replicas) - {source}
-            if len(joined) > len(self.siblings.get(source, frozenset()).intersection(replicas)):
+        if destination in self.neighbors:
+            joined = self.neighbors[destination].intersection(replicas) - {source}
+            if len(joined) > len(self.neighbors.get(source, frozenset()).intersection(replicas)):
                 return False
         return destination not in replicas and self.gain(replicas, source, destination) >= 0
 
@@ -175,7 +198,8 @@ def survey(brokers: Collection[Broker], partitions: Mapping[Replicas, int]) -> B
     lost = {each.broker_id for each in brokers if each.fenced and not replicas[each.broker_id]}
     compared = [each for each in racks.members if each not in lost]  # no rebalance would fill the others
     return Balance(
-        frozenset(filter(racks.is_violated, partitions)),
+        # Replicas that only share a kernel break no stated rule, and health has a warning for them.
+        frozenset(filter(Racks(brokers, by_kernel=False).is_violated, partitions)),
         _gap(racks, compared, replicas, can_move),
         _gap(racks, compared, leaders, can_lead),
     )

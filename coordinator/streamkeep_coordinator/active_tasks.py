@@ -1,13 +1,14 @@
 """The background work of the active coordinator.
 
 It fences unresponsive brokers, sets sick ones aside, replaces lost ones, elects partition leaders, and adds
-replicas to internal topics.
+replicas to growing topics.
 """
 
 from __future__ import annotations
 
 import logging
 import math
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -24,6 +25,7 @@ from streamkeep_coordinator.lost_brokers import LostBrokers, Replacing
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
 from streamkeep_coordinator.metadata.internal_topics import add_replicas, crowding_a_rack, lacking_replicas
+from streamkeep_coordinator.metadata.placement.growth import can_grow, grow_topics
 from streamkeep_coordinator.metadata.placement.plans import repair_racks
 from streamkeep_coordinator.session_manager import SessionManager
 from streamkeep_coordinator.sessions import SessionTimes
@@ -32,7 +34,7 @@ from streamkeep_proto.v1.coordinator_pb2 import ReassignPartitionsResponse
 from streamkeep_proto.v1.vitals_pb2 import DiskVitals, Doubt
 
 POLL_INTERVAL_S = 5.0
-"""How often to check whether internal topics can get more replicas.
+"""How often to check whether topics can get more replicas.
 
 The interval is long so that brokers that join at about the same time are usually all seen by one check.
 """
@@ -45,15 +47,18 @@ RESIGN_EVERY_S = 60.0
 _logger = logging.getLogger(__name__)
 
 
-class InternalTopicUpkeep:
-    """Extends internal topics to the brokers and racks that join. Fatal errors go to `on_failure`."""
+class ReplicaUpkeep:
+    """Extends internal topics, and those with a replica goal, to the brokers that join.
+
+    Fatal errors go to `on_failure`.
+    """
 
     def __init__(
         self, controller: Controller, clock: Clock, *, on_failure: Callable[[Exception], None]
     ) -> None:
         self._controller = controller
         self._clock = clock
-        self._tasks = BackgroundTasks("adding replicas to internal topics", on_failure)
+        self._tasks = BackgroundTasks("adding replicas to growing topics", on_failure)
 
     def start(self) -> None:
         self._tasks.spawn(self._keep_replicated)
@@ -73,6 +78,18 @@ class InternalTopicUpkeep:
                 await self._move(add_replicas, topic.name, "more brokers are available: expanding")
             elif (topic := crowding_a_rack(self._controller.image)) is not None:
                 await self._move(repair_racks, topic.name, "more racks are available: spreading")
+            if can_grow(self._controller.image):
+                await self._grow()
+
+    async def _grow(self) -> None:
+        try:
+            done = await self._controller.execute(grow_topics)
+        except StreamkeepError as error:
+            _logger.warning("could not add replicas to growing topics, will retry: %s", error)
+            return
+        begun = Counter(each.topic for each in done.answer.outcomes if not each.HasField("error"))
+        for name, count in begun.items():
+            _logger.info("more brokers are available: adding replicas to %d partitions of %s", count, name)
 
     async def _move(
         self, command: Callable[..., Decision[ReassignPartitionsResponse]], name: str, doing: str
@@ -91,7 +108,7 @@ class InternalTopicUpkeep:
 class ActiveTasks:
     """Runs the background tasks that only the active coordinator may run.
 
-    They manage broker sessions, elect partition leaders and add replicas to internal topics. `balance_s` is
+    They manage broker sessions, elect partition leaders and add replicas to growing topics. `balance_s` is
     the interval between preferred leader elections. `on_failure` is called if a task fails unexpectedly.
     """
 
@@ -123,10 +140,8 @@ class ActiveTasks:
         self._on_failure = on_failure
         self._session_manager: SessionManager | None = None
         self._elections: AutomaticElections | None = None
-        self._internal_topics: InternalTopicUpkeep | None = None
-        self._ended: list[
-            SessionManager | AutomaticElections | InternalTopicUpkeep | Rounds | LostBrokers
-        ] = []
+        self._upkeep: ReplicaUpkeep | None = None
+        self._ended: list[SessionManager | AutomaticElections | ReplicaUpkeep | Rounds | LostBrokers] = []
 
     @property
     def open_sessions(self) -> int:
@@ -201,9 +216,7 @@ class ActiveTasks:
             unready=self._session_manager.unready,
             on_failure=self._on_failure,
         )
-        self._internal_topics = InternalTopicUpkeep(
-            self._controller, self._clock, on_failure=self._on_failure
-        )
+        self._upkeep = ReplicaUpkeep(self._controller, self._clock, on_failure=self._on_failure)
         self._rounds = Rounds(
             self._controller,
             self._session_manager,
@@ -220,7 +233,7 @@ class ActiveTasks:
         self._rounds.start()
         self._session_manager.start()
         self._elections.start()
-        self._internal_topics.start()
+        self._upkeep.start()
 
     def end(self, error: StreamkeepError) -> None:
         """Stop the tasks, if they are running, and end all broker sessions with `error`."""
@@ -228,23 +241,23 @@ class ActiveTasks:
         if (
             self._session_manager is not None
             and self._elections is not None
-            and self._internal_topics is not None
+            and self._upkeep is not None
             and self._rounds is not None
             and self._lost_brokers is not None
         ):
             self._session_manager.end(error)
             self._elections.end()
-            self._internal_topics.end()
+            self._upkeep.end()
             self._rounds.end()
             self._lost_brokers.end()
             self._ended = [
                 self._session_manager,
                 self._elections,
-                self._internal_topics,
+                self._upkeep,
                 self._rounds,
                 self._lost_brokers,
             ]
-            self._session_manager = self._elections = self._internal_topics = self._rounds = None
+            self._session_manager = self._elections = self._upkeep = self._rounds = None
             self._lost_brokers = None
 
     async def close(self) -> None:

@@ -14,6 +14,7 @@ from streamkeep_coordinator.metadata import internal_topics
 from streamkeep_coordinator.metadata.create import TopicDefaults, create_topics
 from streamkeep_coordinator.metadata.partition_changes import placement_record
 from streamkeep_coordinator.metadata.placement.drain import drain_broker
+from streamkeep_coordinator.metadata.placement.growth import can_grow, grow_topics
 from streamkeep_coordinator.metadata.placement.plans import reassign_partitions, repair_racks
 from streamkeep_proto.v1 import coordinator_pb2 as api
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -57,10 +58,10 @@ class PlacedCluster:
     def members(self):
         return [each.broker_id for each in self.image.brokers.values() if not each.draining]
 
-    def add(self, rack, number=None):
+    def add(self, rack, number=None, boot_id=""):
         number = number or len(self.image.brokers) + 1
         record = BrokerRecord(
-            broker_id=number, broker_epoch=1, rack=rack, directory_ids=[directory_id(number)]
+            broker_id=number, broker_epoch=1, rack=rack, boot_id=boot_id, directory_ids=[directory_id(number)]
         )
         self._write([MetadataRecord(broker=record)])
         self.fence(number, fenced=False)
@@ -87,6 +88,10 @@ class PlacedCluster:
             self._carry_out(internal_topics.add_replicas(self.image, name=topic.name))
         while topic := internal_topics.crowding_a_rack(self.image):
             self._carry_out(repair_racks(self.image, name=topic.name))
+
+    def keep_up_growing_topics(self):
+        while can_grow(self.image):
+            self._carry_out(grow_topics(self.image))
 
     def drain(self, number):
         self._carry_out(drain_broker(self.image, api.DrainBrokerRequest(broker_id=number, draining=True)))

@@ -17,12 +17,12 @@ TOPICS_NAMED = 10
 def few_replicas(
     brokers: Sequence[BrokerInfo], topics: Sequence[TopicInfo], default: int
 ) -> Iterator[Problem]:
-    """Yield at most one notice. Internal topics are left out, because they grow by themselves."""
+    """Yield at most one notice. The topics that grow by themselves are left out."""
     wanted = min(default, machine_count([each for each in brokers if not each.draining]))
     factors = sorted(
         (min(len(target_replicas(each)) for each in topic.partitions), topic.name)
         for topic in topics
-        if topic.partitions and not topic.internal
+        if topic.partitions and not topic.internal and topic.replica_goal < wanted
     )
     if not (few := {name: factor for factor, name in factors if factor < wanted}):
         return

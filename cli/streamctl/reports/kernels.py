@@ -16,7 +16,7 @@ from streamctl.reports.balance import target_replicas
 from streamctl.reports.problems import Problem
 from streamctl.text import brokers_text, counted, id_list
 from streamkeep import StreamkeepError
-from streamkeep_common.balance import Replicas, siblings
+from streamkeep_common.balance import Racks, Replicas, siblings
 from streamkeep_common.loopback import is_on_loopback
 
 if TYPE_CHECKING:
@@ -96,7 +96,8 @@ def _crowded(
 
 
 def _remedy_with_racks(kernel: frozenset[int], brokers: Sequence[BrokerInfo]) -> str:
-    """A rebalance is enough if the kernel's brokers already are a rack, and no other broker is in it."""
-    rack = next(each.rack for each in brokers if each.broker_id in kernel)
-    is_own_rack = bool(rack) and kernel == {each.broker_id for each in brokers if each.rack == rack}
+    """A rebalance is enough if the kernel's brokers count as a rack, and no other broker is in it."""
+    racks = Racks(brokers)
+    rack = racks.of([min(kernel)])
+    is_own_rack = kernel == {each.broker_id for each in brokers if racks.of([each.broker_id]) == rack}
     return _REBALANCE if is_own_rack else _USE_RACKS

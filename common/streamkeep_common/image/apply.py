@@ -40,6 +40,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     PredecessorsRecord,
     ProducerIdsRecord,
     QuorumRecord,
+    ReplicaGoalRecord,
     SetAsideSwitchRecord,
     SettingRecord,
     TierFolderRecord,
@@ -178,6 +179,10 @@ def _broker_fenced(edit: ImageEdit, record: BrokerFencedRecord) -> None:
 
 def _topic(edit: ImageEdit, record: TopicRecord) -> None:
     edit.add_topic(TopicImage(record.topic_id, record.name, internal=record.internal))
+
+
+def _replica_goal(edit: ImageEdit, record: ReplicaGoalRecord) -> None:
+    edit.draft(record.topic_id).replica_goal = record.replication_factor
 
 
 def _topic_removed(edit: ImageEdit, record: TopicRemovedRecord) -> None:
@@ -425,6 +430,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "cluster_kafka_config": _cluster_kafka_config,
     "mirror": _mirror,
     "deletion_hold": _deletion_hold,
+    "replica_goal": _replica_goal,
     "set_aside_switch": _set_aside_switch,
     "tier_store": _tier_store,
     "predecessors": _predecessors,

@@ -33,6 +33,7 @@ class TopicDraft:
         "name",
         "overrides",
         "partitions",
+        "replica_goal",
         "tiers",
         "topic_id",
         "was",
@@ -45,6 +46,7 @@ class TopicDraft:
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
         self.hold = topic.hold
+        self.replica_goal = topic.replica_goal
         self.overrides = topic.overrides
         self.has_new_defaults = False
         self.kafka_configs = topic.kafka_configs
@@ -89,6 +91,7 @@ class TopicDraft:
         return (was if is_resolved else self.resolved(defaults))._replace(
             partitions=tuple(self.partitions) if self.changed else self.was.partitions,
             hold=self.hold,
+            replica_goal=self.replica_goal,
             kafka_configs=self.kafka_configs,
             tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
         )

@@ -22,6 +22,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     PartitionRecord,
     PredecessorsRecord,
     ProducerIdsRecord,
+    ReplicaGoalRecord,
     SetAsideSwitchRecord,
     SettingRecord,
     TermStart,
@@ -118,6 +119,9 @@ def topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(mirror=topic.mirror)
     if topic.hold is not None:
         yield MetadataRecord(deletion_hold=DeletionHoldRecord(topic_id=topic.topic_id, hold=topic.hold))
+    if topic.replica_goal:
+        goal = ReplicaGoalRecord(topic_id=topic.topic_id, replication_factor=topic.replica_goal)
+        yield MetadataRecord(replica_goal=goal)
     for _, pointer in sorted(topic.tiers.items()):
         yield MetadataRecord(tier=pointer)
 

@@ -99,7 +99,8 @@ COORDINATOR_SETTINGS = SettingsTable(
             "default_replication_factor",
             Integer(1, MAX_REPLICATION_FACTOR),
             "3",
-            "The replication factor of a topic that is created without one, capped at the number of brokers.",
+            "The replication factor of a topic that is created without one. With fewer brokers, the topic "
+            "grows to it as they register.",
         ),
         (
             "default_min_insync_replicas",

@@ -271,6 +271,7 @@ class AdminService:
         for broker in brokers:
             broker.fenced |= broker.broker_id in unheard
             broker.on_loopback = is_on_loopback(broker.address)
+            broker.boot_id = image.brokers[broker.broker_id].boot_id
             broker.version = self._active_tasks.broker_version(broker.broker_id)
             broker.disks.extend(self._active_tasks.broker_disks(broker.broker_id))
             if (mark := image.brokers[broker.broker_id].set_aside) is not None:

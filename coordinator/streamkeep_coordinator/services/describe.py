@@ -108,6 +108,7 @@ def topic_info(image: ClusterImage, topic: TopicImage, *, in_detail: bool = Fals
         settings=all_settings(image, topic) if in_detail else (),
         internal=topic.internal,
         mirror=topic.mirror,
+        replica_goal=topic.replica_goal,
         is_tiered=in_detail and topic.is_tiered,
         deletion_hold=topic.hold if in_detail else None,
         kafka_configs=topic.kafka_configs if in_detail else None,

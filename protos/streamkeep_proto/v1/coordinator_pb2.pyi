@@ -203,6 +203,7 @@ class BrokerInfo(_message.Message):
     DISKS_FIELD_NUMBER: _builtins.int
     HOSTS_NOTHING_FIELD_NUMBER: _builtins.int
     ON_LOOPBACK_FIELD_NUMBER: _builtins.int
+    BOOT_ID_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     broker_epoch: _builtins.int
@@ -229,6 +230,8 @@ class BrokerInfo(_message.Message):
     """The other brokers reach it on loopback, whichever listener `address` belongs to. Only in DescribeCluster, and absent
     from an older coordinator.
     """
+    boot_id: _builtins.str
+    """Brokers that run on one kernel have the same one; empty = unknown. Only in DescribeCluster."""
     @_builtins.property
     def directory_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The ids of its usable log directories, 16 bytes each."""
@@ -258,10 +261,11 @@ class BrokerInfo(_message.Message):
         disks: _abc.Iterable[_vitals_pb2.DiskVitals] | None = ...,
         hosts_nothing: _builtins.bool = ...,
         on_loopback: _builtins.bool | None = ...,
+        boot_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_on_loopback", b"_on_loopback", "on_loopback", b"on_loopback", "set_aside", b"set_aside"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_on_loopback", b"_on_loopback", "address", b"address", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "disks", b"disks", "draining", b"draining", "fenced", b"fenced", "hosts_nothing", b"hosts_nothing", "leaders", b"leaders", "on_loopback", b"on_loopback", "rack", b"rack", "replicas", b"replicas", "set_aside", b"set_aside", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_on_loopback", b"_on_loopback", "address", b"address", "boot_id", b"boot_id", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "directory_ids", b"directory_ids", "disks", b"disks", "draining", b"draining", "fenced", b"fenced", "hosts_nothing", b"hosts_nothing", "leaders", b"leaders", "on_loopback", b"on_loopback", "rack", b"rack", "replicas", b"replicas", "set_aside", b"set_aside", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__on_loopback: _TypeAlias = _typing.Literal["on_loopback"]  # noqa: Y015
     _WhichOneofArgType__on_loopback: _TypeAlias = _typing.Literal["_on_loopback", b"_on_loopback"]  # noqa: Y015
@@ -305,6 +309,7 @@ class TopicInfo(_message.Message):
     IS_TIERED_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     DELETION_HOLD_FIELD_NUMBER: _builtins.int
+    REPLICA_GOAL_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -313,6 +318,8 @@ class TopicInfo(_message.Message):
     """The topic stores the cluster's own state, and clients cannot write to it."""
     is_tiered: _builtins.bool
     """Only in DescribeTopics: the topic has tier=on, or has had it."""
+    replica_goal: _builtins.int
+    """The replication factor to which the topic grows as brokers register; 0 = it does not."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """UNKNOWN_TOPIC, with the requested name or id; absent on success."""
@@ -350,10 +357,11 @@ class TopicInfo(_message.Message):
         is_tiered: _builtins.bool = ...,
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         deletion_hold: _metadata_pb2.DeletionHold | None = ...,
+        replica_goal: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replica_goal", b"replica_goal", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

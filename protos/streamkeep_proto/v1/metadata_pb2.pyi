@@ -383,6 +383,7 @@ class MetadataRecord(_message.Message):
     DELETION_HOLD_FIELD_NUMBER: _builtins.int
     SET_ASIDE_SWITCH_FIELD_NUMBER: _builtins.int
     PREDECESSORS_FIELD_NUMBER: _builtins.int
+    REPLICA_GOAL_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -507,6 +508,10 @@ class MetadataRecord(_message.Message):
     def predecessors(self) -> Global___PredecessorsRecord:
         """The clusters whose backups this one continues. From feature level 27 on."""
 
+    @_builtins.property
+    def replica_goal(self) -> Global___ReplicaGoalRecord:
+        """The replication factor to which a topic grows. From feature level 30 on."""
+
     def __init__(
         self,
         *,
@@ -540,12 +545,13 @@ class MetadataRecord(_message.Message):
         deletion_hold: Global___DeletionHoldRecord | None = ...,
         set_aside_switch: Global___SetAsideSwitchRecord | None = ...,
         predecessors: Global___PredecessorsRecord | None = ...,
+        replica_goal: Global___ReplicaGoalRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold", "set_aside_switch", "predecessors"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold", "set_aside_switch", "predecessors", "replica_goal"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -878,6 +884,32 @@ class TopicRecord(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TopicRecord: _TypeAlias = TopicRecord  # noqa: Y015
+
+@_typing.final
+class ReplicaGoalRecord(_message.Message):
+    """Lets a topic that was created without a replication factor get more replicas as brokers register."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    replication_factor: _builtins.int
+    """Partitions with fewer replicas than this get more. At least 1."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        replication_factor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicaGoalRecord: _TypeAlias = ReplicaGoalRecord  # noqa: Y015
 
 @_typing.final
 class TopicRemovedRecord(_message.Message):

@@ -25,7 +25,7 @@ async def test_refusals_and_the_preview_change_nothing_and_growing_names_what_to
     async with cluster:
         streamctl = partial(asyncio.to_thread, Streamctl(tmp_path, cluster.bootstrap).process)
         grow = partial(streamctl, "cluster", "grow")
-        await streamctl("topic", "create", "t", "--set", "min_insync_replicas=3")
+        await streamctl("topic", "create", "t", "-r", "1", "--set", "min_insync_replicas=3")
         await streamctl("context", "add", "shop", cluster.bootstrap)
         members = await start_machines()
         absent = await grow(members[0], f"3@{reserve_address()}", "--yes", "--timeout", "3", expect=4)

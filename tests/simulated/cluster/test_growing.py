@@ -18,11 +18,11 @@ from tests.simulator.tiers.world import BROKER_SETTINGS, TIERED, shortened
 from tests.simulator.whole_cluster import WholeCluster
 
 
-def on_one_machine(story, seed=1):
+def on_one_machine(story, seed=1, replication_factor=0):
     async def whole(simulation):
         world = Growing(simulation)
         async with world.on_one_machine() as cluster:
-            await cluster.admin.create_topic("t", partitions=6)
+            await cluster.admin.create_topic("t", partitions=6, replication_factor=replication_factor)
             await story(world, cluster)
         assert not world.failures
 
@@ -56,8 +56,8 @@ async def writing(client, written):
         is_running = False
 
 
-@pytest.mark.parametrize("lost", [1, 2, 3])
-def test_no_write_fails_while_growing_is_killed_and_repeated_and_then_any_machine_can_be_lost(lost):
+@pytest.mark.parametrize(("lost", "stated"), [(1, 1), (2, 1), (3, 1), (1, 0)])
+def test_no_write_fails_while_growing_is_killed_and_repeated_and_then_any_machine_can_be_lost(lost, stated):
     async def story(world, cluster):
         written = []
         async with writing(cluster.client, written):
@@ -85,7 +85,7 @@ def test_no_write_fails_while_growing_is_killed_and_repeated_and_then_any_machin
         problems = (await judge(cluster, (), timeout_s=1)).problems
         assert {each.code for each in problems} == {"quorum", "out-of-sync"}
 
-    on_one_machine(story, seed=lost)
+    on_one_machine(story, seed=lost, replication_factor=stated)
 
 
 @pytest.mark.parametrize("repeats", [False, True])
@@ -108,8 +108,8 @@ def test_a_running_client_that_was_given_only_the_first_machine_outlives_it_as_s
 def test_topics_that_are_created_during_and_after_growing_get_three_replicas_unless_left_out():
     async def story(world, cluster):
         admin = cluster.admin
-        await admin.create_topic("scratch-1", partitions=1)
-        await admin.create_topic("unwanted", partitions=1)
+        await admin.create_topic("scratch-1", partitions=1, replication_factor=1)
+        await admin.create_topic("unwanted", partitions=1, replication_factor=1)
         await fill(world, cluster, 3 * MIB)
         await world.start_machines()
         growing = asyncio.ensure_future(grow(cluster, left_out=["scratch-*"], rate_bytes=MIB // 2))
@@ -124,6 +124,17 @@ def test_topics_that_are_created_during_and_after_growing_get_three_replicas_unl
         assert not verdict.problems
         assert [it.topics for it in verdict.updates if it.code == "left-out"] == [["scratch-1", "scratch-2"]]
         assert [each.code for each in (await judge(cluster, (), timeout_s=1)).problems] == ["few-replicas"]
+
+    on_one_machine(story, replication_factor=1)
+
+
+def test_a_topic_without_a_stated_factor_grows_unasked_under_writes():
+    async def story(world, cluster):
+        await cluster.admin.create_topic("stated", partitions=1, replication_factor=1)
+        async with writing(cluster.client, []):
+            await world.start_machines()
+            await asyncio.sleep(15)
+        assert await factors(cluster) == {"t": 3, "stated": 1}
 
     on_one_machine(story)
 

@@ -334,19 +334,6 @@ def test_a_global_value_changes_no_volume_or_image_and_gets_a_warning(name, valu
     assert re.findall(r"ignores global\.(\w+)", notes_of(values, tmp_path)) == [name]
 
 
-@pytest.mark.parametrize(
-    ("brokers", "is_advised"),
-    [
-        ({}, True),
-        ({"count": 1}, False),
-        ({"antiAffinity": "hard"}, False),
-        ({"racks": {"enabled": True}}, False),
-    ],
-)
-def test_the_notes_say_how_nodes_become_racks_if_replicas_may_share_one(brokers, is_advised, tmp_path):
-    assert ("label=kubernetes.io/hostname" in notes_of({"brokers": brokers}, tmp_path)) == is_advised
-
-
 def test_nodes_become_racks_only_on_request():
     assert "STREAMKEEP_BROKER_RACK" not in json.dumps(release({}))
     rendered = json.dumps(

@@ -31,6 +31,7 @@ class _Placed(NamedTuple):
     rack: str
     draining: bool
     fenced: bool
+    boot_id: str
 
 
 def check_brokers(servers: Servers) -> None:
@@ -101,7 +102,9 @@ def plan_growth(
     The new replicas are balanced before they exist, so a partition needs only one move.
     """
     placed = [
-        _Placed(each.broker_id, each.rack or machines[each.broker_id], each.draining, each.fenced)
+        _Placed(
+            each.broker_id, each.rack or machines[each.broker_id], each.draining, each.fenced, each.boot_id
+        )
         for each in brokers
         if each.broker_id in machines
     ]

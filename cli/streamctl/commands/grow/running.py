@@ -10,7 +10,7 @@ from functools import partial
 
 from streamctl.cluster import Cluster
 from streamctl.commands.grow import updates
-from streamctl.commands.grow.planner import check_brokers, joining_coordinators, plan_growth
+from streamctl.commands.grow.planner import check_brokers, is_left_out, joining_coordinators, plan_growth
 from streamctl.commands.grow.servers import Servers, Values
 from streamctl.commands.grow.survival import PASSING, Remark, weaknesses
 from streamctl.commands.partition.pace import Pace
@@ -28,6 +28,7 @@ from streamkeep._cluster.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep.admin.settings import Settings
 from streamkeep_common import methods
 from streamkeep_common.errors import NotInitializedError, raise_if_error
+from streamkeep_common.findings import listed
 from streamkeep_common.limits import MIB
 from streamkeep_common.progress import ProgressDeadline
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumRequest, DescribeQuorumResponse
@@ -76,7 +77,14 @@ async def propose_growth(cluster: Cluster, named: Mapping[int, str], left_out: S
         )
     check_brokers(servers)
     joining = joining_coordinators(servers, named)
-    return Growth(servers, joining, await _propose_moves(cluster, servers, left_out), left_out)
+    proposal = await _propose_moves(cluster, servers, left_out)
+    growing = {each.topic for each in proposal.partitions if each.replica_goal > 1}
+    if names := sorted(each for each in growing if is_left_out(each, left_out, is_internal=False)):
+        cluster.warn(
+            f"Created without a replication factor, and so growing in spite of --except: {listed(names)}. "
+            "`streamctl topic alter TOPIC --replication-factor 1` takes that back."
+        )
+    return Growth(servers, joining, proposal, left_out)
 
 
 async def _propose_moves(cluster: Cluster, servers: Servers, left_out: Sequence[str]) -> Proposal:

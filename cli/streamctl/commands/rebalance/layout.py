@@ -25,6 +25,7 @@ class Partition(NamedTuple):
     replicas: Replicas
     size_bytes: int = 0
     is_internal: bool = False
+    replica_goal: int = 0
 
 
 class Layout:

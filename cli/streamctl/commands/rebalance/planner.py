@@ -170,7 +170,7 @@ def _move_best(
         if new not in replicas
         for old in sources
         if (gain := racks.gain(replicas, old, new)) >= least_gain
-        for shared in [sum(each != old and each in replicas for each in racks.siblings.get(new, ()))]
+        for shared in [sum(each != old and each in replicas for each in racks.neighbors.get(new, ()))]
     ]
     if choices:
         layout.apply({at: layout.with_best_successor(layout.moved(at, *min(choices)[-2:]))})

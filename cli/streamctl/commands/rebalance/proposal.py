@@ -20,7 +20,7 @@ from streamctl.text import brokers_text, counted, size_text
 from streamctl.ui.output import note
 from streamkeep import StreamkeepError
 from streamkeep.admin.placement import reassignments_of
-from streamkeep_common.balance import Broker, Racks, Replicas, internal_replicas
+from streamkeep_common.balance import Broker, Racks, Replicas, internal_replicas, machine_count
 from streamkeep_common.errors import InvalidReplicaAssignmentError, to_proto
 from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.room import Key, Room
@@ -56,11 +56,14 @@ class Proposal:
 
     @property
     def is_premature(self) -> bool:
-        """Whether the coordinator is about to move an internal topic's replicas, which outdates the plan."""
+        """Whether the coordinator is about to move or add replicas by itself, which outdates the plan."""
         live = [each for each in self.cluster.brokers if not (each.fenced or each.draining)]
         sound = [each for each in live if not each.HasField("set_aside")]
         available = {each.broker_id: each for each in sound if self.room.is_writable(each.broker_id)}
         racks, factors = Racks(self.cluster.brokers), Counter[str]()
+        machines = machine_count(list(available.values()))
+        if any(len(each.replicas) < min(each.replica_goal, machines) for each in self.partitions):
+            return True
         for each in (it for it in self.partitions if it.is_internal):
             if racks.crowded_followers(each.replicas, available):
                 return True
@@ -111,9 +114,12 @@ class Proposal:
         ]
         if crowded:
             (topic, number), (rack, count) = crowded[0].key, _fullest(racks, crowded[0].target)
+            kind, place = "rack", f"in rack {rack}"
+            if isinstance(rack, int):
+                kind, place = "machine", f"on that of broker {rack}"
             yield (
-                f"Warning: more replicas will share a rack in {counted(len(crowded), 'partition')}, and "
-                f"would fail together: {topic}:{number} will have {count} in rack {rack}."
+                f"Warning: more replicas will share a {kind} in {counted(len(crowded), 'partition')}, and "
+                f"would fail together: {topic}:{number} will have {count} {place}."
             )
         if shrunk := sorted({it.partition.topic for it in self.moves if len(it.removed) > len(it.copies)}):
             yield f"Warning: for lack of brokers, these topics will have fewer replicas: {', '.join(shrunk)}."
@@ -159,11 +165,11 @@ def _loads(partitions: Iterable[Partition]) -> tuple[Counter[int], Counter[int],
 
 
 async def propose_rebalance(cluster: Cluster, planner: Planner = plan) -> Proposal:
-    """Plan a rebalance as soon as the coordinator has placed the internal topics, or after UPKEEP_S."""
+    """Plan a rebalance as soon as the coordinator has begun its own moves, or after UPKEEP_S."""
     deadline = ProgressDeadline(UPKEEP_S, cluster.client.clock)
     proposal = await propose(cluster, planner=planner)
     if proposal.is_premature:
-        note("Waiting for the cluster to extend its internal topics to the new brokers.")
+        note("Waiting for the cluster to extend its topics to the new brokers.")
     while proposal.is_premature and not deadline.has_passed:
         await asyncio.sleep(1)
         proposal = await propose(cluster, planner=planner)
@@ -224,6 +230,7 @@ def _partitions(topics: Sequence[TopicInfo], dirs: Mapping[int, Sequence[LogDir]
             target_replicas(each),
             sizes[topic.topic_id, each.partition],
             topic.internal,
+            topic.replica_goal,
         )
         for topic in topics
         for each in topic.partitions

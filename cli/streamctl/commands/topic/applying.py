@@ -133,7 +133,8 @@ def needed_changes(topic: TopicInfo, wanted: NewTopic) -> TopicChanges:
     if hold_of(topic).cause and not topic.deletion_hold.cause:  # Only its overrides keep its records.
         settings = {name: text for name, text in settings.items() if name not in KEEP_EVERYTHING}
     partitions = None if wanted.partitions == len(topic.partitions) else wanted.partitions
-    has_factor = _replication_factors(topic) == {wanted.replication_factor}
+    factor = wanted.replication_factor or 0
+    has_factor = _replication_factors(topic) == {factor} and topic.replica_goal <= factor
     return TopicChanges(settings, (), partitions, None if has_factor else wanted.replication_factor)
 
 

@@ -121,12 +121,13 @@ class NewTopic(NamedTuple):
         """Return these options with the unspecified ones copied from the existing topic `other`.
 
         Only the settings that `other` overrides are copied, not its defaults. The replication factor leaves
-        out replicas that a reassignment is removing.
+        out replicas that a reassignment is removing, and stays unspecified while `other` is yet to grow.
         """
         first = other.partitions[0]
+        replicas = len(first.replicas) - len(first.removing_replicas)
         return NewTopic(
             self.partitions or len(other.partitions),
-            self.replication_factor or len(first.replicas) - len(first.removing_replicas),
+            self.replication_factor or (None if other.replica_goal > replicas else replicas),
             overrides_in(other) | dict(self.settings),
         )
 

@@ -55,6 +55,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     ReassignPartitionsResponse,
     ReplicationFactorPlan,
 )
+from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, ReplicaGoalRecord
 
 
 class Plan(Protocol):
@@ -91,19 +92,29 @@ def _outcomes(
 ) -> Iterator[ReassignmentOutcome]:
     match request.WhichOneof("plan"):
         case "explicit":
-            return _carry_out(
+            return carry_out(
                 draft, image, ExplicitTargets(image, request.explicit), _own_rate(request.explicit)
             )
         case "empty_broker":
-            return _carry_out(draft, image, EmptyBrokerTargets(image, request.empty_broker))
+            return carry_out(draft, image, EmptyBrokerTargets(image, request.empty_broker))
         case "replication_factor":
-            return _carry_out(draft, image, ReplicationFactorTargets(image, request.replication_factor))
+            stated = request.replication_factor
+            targets = ReplicationFactorTargets(image, stated, Placement(image))
+            _limit_growth(draft, find_topic(image, stated.topic), stated.replication_factor)
+            return carry_out(draft, image, targets)
         case "cancel":
             return _cancel(draft, image, request.cancel)
         case _:
             raise InvalidRequestError(
                 "the request has no plan, or a kind of plan that this version does not support"
             )
+
+
+def _limit_growth(draft: Draft, topic: TopicImage, replicas: int) -> None:
+    """Keep the topic from growing beyond a number of replicas that an operator has chosen."""
+    if draft.image.topics[topic.topic_id].replica_goal > replicas:
+        goal = ReplicaGoalRecord(topic_id=topic.topic_id, replication_factor=replicas)
+        draft.write(MetadataRecord(replica_goal=goal))
 
 
 def _own_rate(plan: ExplicitPlan) -> int | None:
@@ -114,13 +125,15 @@ def _own_rate(plan: ExplicitPlan) -> int | None:
 def repair_racks(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
     """Start moving one replica out of the most crowded rack, in each of a topic's partitions that has one."""
     draft = Draft(image)
-    outcomes = _carry_out(draft, image, RackRepairTargets(image, find_topic(image, name)))
+    outcomes = carry_out(draft, image, RackRepairTargets(image, find_topic(image, name)))
     return draft.decide(ReassignPartitionsResponse(outcomes=islice(outcomes, MAX_MOVES_PER_REQUEST)))
 
 
-def _carry_out(
+def carry_out(
     draft: Draft, image: ClusterImage, plan: Plan, rate_bytes: int | None = None
 ) -> Iterator[ReassignmentOutcome]:
+    """Start the plan's moves in `draft`, one for each outcome that is taken from the result."""
+
     def move(topic: TopicImage, partition: PartitionImage) -> ReassignmentOutcome | None:
         target = plan.target(topic, partition)
         if target is None:
@@ -138,6 +151,8 @@ def _carry_out(
                 image, partition, target, min_insync_replicas=minimum, rate_bytes=rate_bytes or 0
             )
         )
+        if isinstance(plan, ExplicitTargets) and len(target.replicas) != len(partition.replicas):
+            _limit_growth(draft, topic, len(target.replicas))
         return _outcome(topic, partition, target.replicas, brokers_to_copy(partition, target))
 
     return _each(image, plan.partitions(), move)
@@ -149,7 +164,10 @@ def _cancel(draft: Draft, image: ClusterImage, plan: CancelPlan) -> Iterator[Rea
             raise NoReassignmentInProgressError(f"{topic.name}-{partition.partition} is not being moved")
         record = cancel_reassignment(image, partition, min_insync_replicas=min_insync_replicas(topic))
         draft.write(record)
-        return _outcome(topic, partition, record.partition_placement.partition.replicas, ())
+        replicas = record.partition_placement.partition.replicas
+        if len(replicas) < len(partition.target_replicas):  # Otherwise the same move would start again.
+            _limit_growth(draft, topic, len(replicas))
+        return _outcome(topic, partition, replicas, ())
 
     named = dict.fromkeys((each.topic, each.partition) for each in plan.partitions)  # drops duplicates
     return _each(image, named if plan.partitions else _moving(image), cancel_one)
@@ -282,7 +300,7 @@ class ReplicationFactorTargets:
     Raises UnknownTopicError or InvalidReplicationFactorError.
     """
 
-    def __init__(self, image: ClusterImage, plan: ReplicationFactorPlan) -> None:
+    def __init__(self, image: ClusterImage, plan: ReplicationFactorPlan, placement: Placement) -> None:
         topic = find_topic(image, plan.topic)
         if not 1 <= plan.replication_factor <= MAX_REPLICATION_FACTOR:
             raise InvalidReplicationFactorError(
@@ -291,7 +309,10 @@ class ReplicationFactorTargets:
         self._image = image
         self._topic = topic
         self._wanted = plan.replication_factor
-        self._placement = Placement(image, topic.partitions)
+        self._racks = Racks(image.brokers.values())
+        self._placement = placement
+        placement.switch_topic(topic.partitions)
+        self._spreads_leaders = topic.internal
         self._loads = Counter(each for partition in topic.partitions for each in partition.target_replicas)
 
     def partitions(self) -> Iterator[tuple[str, int]]:
@@ -314,7 +335,7 @@ class ReplicationFactorTargets:
         found = self._placement.extend(brokers, self._wanted - len(kept))
         if found is None:
             raise InvalidReplicationFactorError(too_few(self._wanted, len(candidates(self._image))))
-        if topic.internal and found.replicas:
+        if self._spreads_leaders and found.replicas:
             replicas = self._placement.lead([*kept, *found.replicas], instead_of=kept[0])
             return _reordered(self._placement, partition, replicas, found)
         self._placement.recount(partition.replicas, [*kept, *found.replicas])
@@ -327,14 +348,14 @@ class ReplicationFactorTargets:
         In order of priority, prefer one that is out of sync, is not the leader, shares its rack with another
         replica, is on a broker with more of the topic's replicas, or comes later in the list.
         """
-        racks = Counter(self._image.brokers[each].rack for each in kept)
+        racks = Counter(self._racks.of(kept))
 
         def rank(broker_id: int) -> tuple[bool, bool, bool, int, int]:
-            rack = self._image.brokers[broker_id].rack
+            (rack,) = self._racks.of([broker_id])
             return (
                 broker_id not in partition.isr,
                 broker_id != partition.leader,
-                bool(rack) and racks[rack] > 1,
+                racks[rack] > 1,
                 self._loads[broker_id],
                 kept.index(broker_id),
             )

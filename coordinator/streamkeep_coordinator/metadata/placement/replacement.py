@@ -125,6 +125,7 @@ class _Planner:
         brokers = list(image.brokers.values())
         self._image = image
         self._racks = Racks(brokers)
+        self._stated_racks = Racks(brokers, by_kernel=False)
         self._placement = Placement(image)
         self._spares = [each for each in candidates(image) if each.set_aside is None]
         self._counts = Counter(image.replica_counts)
@@ -158,10 +159,11 @@ class _Planner:
             return Obstacle.NO_SOURCE
         if partition.is_moving:
             return Obstacle.MOVING
-        allowed = [
-            each for each in self._spares if self._racks.allows(partition.replicas, old, each.broker_id)
-        ]
-        if not allowed:
+        # A second copy on one kernel is better than a copy that stays lost.
+        for racks in (self._racks, self._stated_racks):
+            if allowed := [it for it in self._spares if racks.allows(partition.replicas, old, it.broker_id)]:
+                break
+        else:
             return Obstacle.NO_SPARE
         size_bytes = self._sizes.get((partition.leader, partition.topic_id, partition.partition))
         known = [each for each in allowed if self._room.knows(each.broker_id)]

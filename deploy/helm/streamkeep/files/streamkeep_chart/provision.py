@@ -146,7 +146,7 @@ async def wait_for_replicas(plan: Plan, environment: Mapping[str, str]) -> None:
 
 
 async def _wait_for_brokers(count: int, environment: Mapping[str, str]) -> DescribeClusterResponse:
-    """Wait until these brokers have registered. A topic that is created earlier gets too few replicas."""
+    """Wait until these brokers have registered. A topic's first records then have all their replicas."""
     said = ""
     while True:
         try:
