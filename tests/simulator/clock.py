@@ -29,6 +29,10 @@ class SimClock:
         """Set the wall clock forward, or back if negative. Monotonic time does not notice."""
         self._offset_ms += milliseconds
 
+    def skip(self, seconds: float) -> None:
+        """Let this time pass at once, on the wall clock and the monotonic one. Sleepers do not notice."""
+        self._shown_then_s += seconds
+
     def run_at(self, rate: float) -> None:
         """From now on it runs so many times as fast as the loop's. Whoever sleeps already is not affected."""
         self._shown_then_s = self.monotonic()
