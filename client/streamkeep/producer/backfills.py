@@ -1,4 +1,4 @@
-"""Warns of acknowledged records that are already older than their topic's retention."""
+"""Warns of acknowledged records that are already older than a retention that somebody has set."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class BackfillWatch:
     async def _check(self, topic: str) -> None:
         retention = await self._retentions.confirmed(topic, lambda _: False)
         del self._checks[topic]
-        is_kept = retention.length_ms is None or retention.counts_from_append
+        is_kept = retention.length_ms is None or retention.counts_from_append or retention.is_unset
         kept_ms = inf if is_kept else retention.length_ms or 0
         self._safe[topic] = kept_ms, self._clock.monotonic() + RECHECK_S
         if (age_ms := self._ages_ms.pop(topic)) > kept_ms:

@@ -41,6 +41,8 @@ class Retention(NamedTuple):
     counts_from_append: bool | None = None
     """Whether the topic has timestamp_type=append, or None if that has never been learned."""
     is_known: bool = True
+    is_unset: bool = False
+    """Whether nobody has set the length, so that it counts from a record's arrival at the earliest."""
 
     def outlives(self, age_ms: int) -> bool:
         """Return whether a record is safe from deletion by age until this long after its timestamp."""

@@ -13,6 +13,7 @@ from streamkeep_common import methods
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError, raise_if_error
 from streamkeep_common.settings.topic import retained_for
+from streamkeep_common.waiting import given_names, is_unset
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicSettingsRequest
 
 FRESH_S = 5.0
@@ -84,4 +85,9 @@ class Retentions:
         length_ms = int(settings["retention_ms"])
         waits = any(self._queue in (None, each) for each in retained_for(settings))
         deletes = length_ms >= 0 and not waits and "delete" in settings.get("cleanup_policy", "delete")
-        return Retention(length_ms if deletes else None, settings.get("timestamp_type") == "append"), FRESH_S
+        retention = Retention(
+            length_ms if deletes else None,
+            counts_from_append=settings.get("timestamp_type") == "append",
+            is_unset=is_unset("retention_ms", given_names(response.topics[0].settings)),
+        )
+        return retention, FRESH_S

@@ -229,7 +229,7 @@ async def test_parts_come_and_go(cluster, define):
 
 
 async def test_old_records_get_a_topic_that_keeps_them_or_a_warning(cluster, define):
-    existing = await cluster.topic()
+    existing = await cluster.topic(settings={"retention_ms": "7d"})
     records = [Record(topic, b"", timestamp_ms=1_400_000_000_000) for topic in ("history", existing)]
     (status,) = await run_once(cluster.bootstrap, define(scripted(Batch(records, 1))))
     assert f"retention_ms of '{existing}'" in status.details["retention"]

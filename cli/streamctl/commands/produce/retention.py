@@ -1,4 +1,4 @@
-"""Warns when `produce` sends records whose timestamps are older than their topic's retention period.
+"""Warns when `produce` sends records whose timestamps are older than a retention that somebody has set.
 
 This happens when a topic is copied with its original timestamps, or when timestamps are given in seconds
 instead of milliseconds and so fall in 1970.
@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from streamctl.text import duration_text
+from streamkeep_common.waiting import given_names, is_unset
 
 if TYPE_CHECKING:
     from streamctl.formats.rows import Rows
@@ -22,14 +23,16 @@ IN_SECONDS = range(10**9, 10**10)
 
 
 def retention_ms(topic: TopicInfo) -> int:
-    """Return the topic's `retention_ms`, or UNLIMITED if it uses log append time or waits for readers.
+    """Return the topic's `retention_ms`, or UNLIMITED if an old timestamp cannot make a record expire.
 
-    With log append time, an old timestamp from the producer cannot make a record expire.
+    That is so if nobody has set it, or if the topic uses log append time or names its readers.
     """
+    if is_unset("retention_ms", given_names(topic.settings)):
+        return UNLIMITED
     settings = {setting.name: setting.value for setting in topic.settings}
     if settings.get("timestamp_type") == "append" or settings.get("retain_for"):
         return UNLIMITED
-    return int(settings.get("retention_ms", UNLIMITED))
+    return int(settings["retention_ms"])
 
 
 def first_before(timestamps_ms: Sequence[int], bound_ms: int) -> int | None:
@@ -84,4 +87,4 @@ def _unit_question(rows: Rows, timestamps_ms: Sequence[int]) -> str | None:
     if index is None:
         return None
     warning = f"line {rows.numbers[index]} has timestamp_ms {timestamps_ms[index]}, which is early in 1970"
-    return f"{warning}, and may expire immediately: is it in seconds?"
+    return f"{warning}: is it in seconds?"

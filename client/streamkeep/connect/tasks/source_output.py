@@ -22,6 +22,7 @@ from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.records import FRAME_HEADER_BYTES
 from streamkeep_common.settings.topic import RETAIN_FOR
 from streamkeep_common.topics import check_topic_name, is_internal
+from streamkeep_common.waiting import given_names, is_unset
 
 _logger = get_logger(__name__)
 
@@ -128,7 +129,7 @@ class SourceOutput:
     async def _read_rules(self, topic: str) -> TopicRules:
         settings = await ClusterAdmin(self._client).describe_topic_settings(topic)
         policy = settings["cleanup_policy"].value
-        waits = RETAIN_FOR in settings and settings[RETAIN_FOR].value
+        waits = settings[RETAIN_FOR].value or is_unset("retention_ms", given_names(settings.values()))
 
         def bound_ms(name: str) -> float:
             bound = int(settings[name].value)

@@ -68,12 +68,12 @@ def test_the_last_committed_values_survive_passes_crashes_and_lost_side_files(se
     async def story(sim):
         host, table, history = await start(sim, seed)
         rng = random.Random(seed)
-        for _ in range(8):
+        for uptime_s in (2, 6) * 4:  # Markers expire only after a run as long as their retention.
             for _ in range(3):
                 await write(table, *(history.any_batch(EPOCH_MS) for _ in range(8)))
             stable = table.log.last_stable_offset
             before = await table.manager.hash_last_values(table.log, 0, stable)
-            await asyncio.sleep(2)
+            await asyncio.sleep(uptime_s)
             await table.compact()
             await check(table.log, history)
             assert await table.manager.hash_last_values(table.log, 0, stable) == before

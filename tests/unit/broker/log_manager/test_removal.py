@@ -153,7 +153,7 @@ async def test_nothing_expires_before_the_topics_settings_are_known(sim: Simulat
     log.owner.leads = True
     await asyncio.sleep(5)
     assert log.log_start_offset == 0
-    log.settings = TopicSettings.of()
+    log.settings = TopicSettings.of({"retention_ms": "1s"})
     await asyncio.sleep(5)
     assert log.log_start_offset == 1
     await manager.stop()

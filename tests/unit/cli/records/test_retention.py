@@ -9,6 +9,7 @@ import pytest
 from streamctl.commands.produce.retention import UNLIMITED, RetentionWatch, first_before, retention_ms
 from streamctl.formats.rows import Rows
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicSetting
+from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT
 
 DAY_MS = 86_400_000
 NOW_MS = 1_700_000_000_000
@@ -53,6 +54,11 @@ def test_a_topic_that_keeps_all_or_asks_for_no_time_of_ours_is_no_reason(setting
     assert watch(**settings).warning("t", rows([0])) is None
 
 
+def test_a_retention_that_nobody_has_set_is_no_reason() -> None:
+    unset = TopicSetting(name="retention_ms", value=str(7 * DAY_MS), source=FROM_DEFAULT)
+    assert retention_ms(TopicInfo(name="t", settings=[unset])) == UNLIMITED
+
+
 def test_lines_without_a_time_and_topics_that_nobody_described_are_no_reason() -> None:
     assert watch(retention_ms="0").warning("t", rows(None)) is None
     assert watch(retention_ms="0").warning("u", rows([0])) is None
@@ -63,10 +69,7 @@ def test_a_time_in_seconds_is_asked_about_once_with_its_line() -> None:
     seconds = NOW_MS // 1_000
     assert once.warning("t", rows([5, NOW_MS])) is None
     question = once.warning("t", rows([5, NOW_MS, seconds]))
-    assert question == (
-        f"line 9 has timestamp_ms {seconds}, which is early in 1970, and may expire immediately:"
-        " is it in seconds?"
-    )
+    assert question == f"line 9 has timestamp_ms {seconds}, which is early in 1970: is it in seconds?"
     assert once.warning("t", rows([seconds])) is None
 
 

@@ -31,6 +31,7 @@ DAY_MS = 24 * HOUR_MS
 )
 def test_a_view_has_exactly_the_settings_of_its_table(table: SettingsTable, view: type) -> None:
     names = [*(setting.name for setting in table), *table.sections]
+    names += ["records_wait", "tombstones_wait"] if view is TopicSettings else []  # which limits are unset
     assert sorted(field.name for field in dataclasses.fields(view)) == sorted(names)
 
 
