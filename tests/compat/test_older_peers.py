@@ -3,6 +3,7 @@
 import asyncio
 import re
 import sys
+from contextlib import suppress
 
 import pytest
 
@@ -20,36 +21,49 @@ STEP = re.escape(UPGRADE_STEP)
 SESSION_TIMEOUT_MS = 3_000
 
 
-async def streamctl(bootstrap, *words):
+async def streamctl_says(words, *arguments):
+    """Run streamctl until it has printed these words. A link would go on waiting for the upgrade."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "streamctl", "--bootstrap", bootstrap, *words),
+        *(sys.executable, "-m", "streamctl", *arguments),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
+    said = ""
     try:
-        output, _ = await asyncio.wait_for(process.communicate(), DEADLINE_S)
+        async with asyncio.timeout(DEADLINE_S):
+            while words not in " ".join(said.split()):
+                line = await process.stdout.readline()
+                assert line, f"it has ended without saying so: {said}"
+                said += line.decode()
     finally:
-        if process.returncode is None:
+        with suppress(ProcessLookupError):
             process.kill()
-    return process.returncode, " ".join(output.decode().split())
+        await process.communicate()
 
 
-async def check_clients_and_brokers_refuse(cluster):
-    async with Admin(cluster.bootstrap) as admin:
+@pytest.mark.parametrize("name", ["0.1.0", "0.7.0"])
+async def test_clients_links_the_registry_and_brokers_refuse_an_older_cluster(name, tmp_path):
+    unpacked(f"{name}/recovered", tmp_path)
+    async with MixedCluster(tmp_path) as cluster:
+        await cluster.start(cluster.coordinators[:1], Release(name, tmp_path))
+        address = cluster.coordinators[0].address
+        async with Admin(address) as admin:
+            with pytest.raises(UnsupportedFeatureError, match=STEP):
+                await admin.create_topic("new")
+            assert (await admin.describe_features()).level < MIN_FEATURE_LEVEL
         with pytest.raises(UnsupportedFeatureError, match=STEP):
-            await admin.create_topic("new")
-        assert (await admin.describe_features()).level < MIN_FEATURE_LEVEL
-    with pytest.raises(UnsupportedFeatureError, match=STEP):
-        async with Producer(cluster.bootstrap) as producer:
-            await (await producer.send("orders", b"new"))
-    code, said = await streamctl(cluster.bootstrap, "registry", "run", "--listen", reserve_address())
-    assert code and UPGRADE_STEP in said, said
-    link, both = cluster.folder / "link.toml", cluster.bootstrap
-    link.write_text(f'name = "dr"\ntopics = ["orders"]\nsource = "{both}"\ndestination = "{both}"\n')
-    code, said = await streamctl(cluster.bootstrap, "mirror", "run", link)
-    assert code and UPGRADE_STEP in said, said
-    with pytest.raises(AssertionError, match=STEP):  # It exits, and the error has its log.
-        await cluster.new_broker(4).start()
+            async with Producer(address) as producer:
+                await (await producer.send("orders", b"new"))
+        await streamctl_says(
+            UPGRADE_STEP, "--bootstrap", address, "registry", "run", "--listen", reserve_address()
+        )
+        link = tmp_path / "link.toml"
+        link.write_text(
+            f'name = "dr"\ntopics = ["orders"]\nsource = "{address}"\ndestination = "{address}"\n'
+        )
+        await streamctl_says(UPGRADE_STEP, "mirror", "run", link)
+        with pytest.raises(AssertionError, match=STEP):  # It exits, and the error has its log.
+            await cluster.brokers[0].start()
 
 
 @pytest.mark.parametrize("name", ["0.1.0", "0.4.0", "0.7.0"])
@@ -59,7 +73,6 @@ async def test_a_rolling_upgrade_is_refused_and_the_old_release_still_opens_ever
         await cluster.start(cluster.servers, release)
         await release.run("fill", cluster.bootstrap)
         before = await release.run("read", cluster.bootstrap)
-        await check_clients_and_brokers_refuse(cluster)
 
         *new_coordinators, old_coordinator = cluster.coordinators
         new_broker, *old_brokers = cluster.brokers
@@ -86,10 +99,11 @@ async def test_a_rolling_upgrade_is_refused_and_the_old_release_still_opens_ever
 
 async def test_todays_client_raises_the_level_of_a_cluster_that_runs_the_last_release(tmp_path):
     unpacked("0.7.0/recovered", tmp_path)
-    async with MixedCluster(tmp_path) as cluster, Admin(cluster.coordinators[0].address) as admin:
-        await cluster.start([cluster.coordinators[0], *cluster.brokers], Release("0.8.0", tmp_path))
+    cluster = MixedCluster(tmp_path)
+    address = cluster.coordinators[0].address
+    async with cluster, Admin(address) as admin:
+        await cluster.start(cluster.coordinators[:1], Release("0.8.0", tmp_path))
         with pytest.raises(UnsupportedFeatureError, match=STEP):
             await admin.list_users()
-        code, said = await streamctl(cluster.coordinators[0].address, "cluster", "upgrade")
-        assert code == 0, said
+        await streamctl_says(f"from 26 to {MIN_FEATURE_LEVEL}", "--bootstrap", address, "cluster", "upgrade")
         assert await admin.list_users() == ["intern", "shop"]

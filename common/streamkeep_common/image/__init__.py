@@ -9,21 +9,8 @@ from streamkeep_common.image.access import AccessImage, Acl, Quota, ScramVerifie
 from streamkeep_common.image.apply import InconsistentMetadataError, apply
 from streamkeep_common.image.delta import ImageDelta, difference
 from streamkeep_common.image.features import (
-    COMPACTION_FEATURE_LEVEL,
     FEATURE_LEVELS,
-    GROUPS_FEATURE_LEVEL,
-    INTERNAL_TOPIC_LEVELS,
-    KAFKA_ADMIN_FEATURE_LEVEL,
-    KAFKA_FEATURE_LEVEL,
-    KAFKA_TRANSACTIONS_FEATURE_LEVEL,
-    LISTENERS_FEATURE_LEVEL,
     MAX_FEATURE_LEVEL,
-    MIRROR_FEATURE_LEVEL,
-    QUEUES_FEATURE_LEVEL,
-    SECURITY_FEATURE_LEVEL,
-    SUBJECT_ACLS_FEATURE_LEVEL,
-    TIER_FEATURE_LEVEL,
-    TRANSACTIONS_FEATURE_LEVEL,
     check_feature_level,
     check_known,
 )
@@ -32,22 +19,9 @@ from streamkeep_common.image.records import SnapshotBuilder, to_records
 from streamkeep_common.minimum_level import MIN_FEATURE_LEVEL
 
 __all__ = [
-    "COMPACTION_FEATURE_LEVEL",
     "FEATURE_LEVELS",
-    "GROUPS_FEATURE_LEVEL",
-    "INTERNAL_TOPIC_LEVELS",
-    "KAFKA_ADMIN_FEATURE_LEVEL",
-    "KAFKA_FEATURE_LEVEL",
-    "KAFKA_TRANSACTIONS_FEATURE_LEVEL",
-    "LISTENERS_FEATURE_LEVEL",
     "MAX_FEATURE_LEVEL",
     "MIN_FEATURE_LEVEL",
-    "MIRROR_FEATURE_LEVEL",
-    "QUEUES_FEATURE_LEVEL",
-    "SECURITY_FEATURE_LEVEL",
-    "SUBJECT_ACLS_FEATURE_LEVEL",
-    "TIER_FEATURE_LEVEL",
-    "TRANSACTIONS_FEATURE_LEVEL",
     "AccessImage",
     "Acl",
     "BrokerImage",

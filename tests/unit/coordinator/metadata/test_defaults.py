@@ -8,8 +8,7 @@ from streamkeep._topics.dead_letters import TOPIC_SETTINGS as DEAD_LETTERS
 from streamkeep.admin.settings import carried_settings, overrides_in
 from streamkeep.streams.options import internal_topic
 from streamkeep_common import errors
-from streamkeep_common.image import SnapshotBuilder, apply, difference, to_records
-from streamkeep_common.image.features import DEFAULTS_FEATURE_LEVEL, ERASURE_FEATURE_LEVEL
+from streamkeep_common.image import MIN_FEATURE_LEVEL, SnapshotBuilder, apply, difference, to_records
 from streamkeep_common.settings import TopicSettings
 from streamkeep_common.waiting import AGE_LIMITS
 from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
@@ -19,7 +18,7 @@ from streamkeep_coordinator.metadata.internal_topics import create_internal_topi
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
 from streamkeep_coordinator.metadata.rebuild import KEEP_EVERYTHING
 from streamkeep_coordinator.metadata.tier_store import enable_tier
-from streamkeep_coordinator.metadata.upgrade import upgrade_features
+from streamkeep_coordinator.metadata.upgrade import raise_to_minimum
 from streamkeep_coordinator.services.describe import named_topic_info
 from streamkeep_proto.v1 import coordinator_pb2 as api
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -49,12 +48,12 @@ FLAGS = TopicDefaults(min_insync_replicas=1, is_tiered=True)
 
 
 class Site(Layout):
-    def __init__(self, level=DEFAULTS_FEATURE_LEVEL, flags=NO_DEFAULTS):
+    def __init__(self, level=MIN_FEATURE_LEVEL, flags=NO_DEFAULTS):
         super().__init__(0)
         self.flags = flags
         self.write(MetadataRecord(feature_level=FeatureLevelRecord(level=level)))
         for number in (1, 2, 3):
-            self.register(number, max_feature_level=max(level, DEFAULTS_FEATURE_LEVEL))
+            self.register(number, max_feature_level=level)
             self.fence(number, fenced=False)
 
     def commit(self, decision):
@@ -126,9 +125,8 @@ def test_an_override_that_equals_the_default_outlasts_it():
     assert site.defaults(set={"retention_ms": "1h"}).changed_topics == 0
 
 
-@pytest.mark.parametrize("level", [DEFAULTS_FEATURE_LEVEL - 1, DEFAULTS_FEATURE_LEVEL])
-def test_resetting_a_topic_leaves_it_tiered_by_default(level):
-    site = Site(level, FLAGS)
+def test_resetting_a_topic_leaves_it_tiered_by_default():
+    site = Site(flags=FLAGS)
     site.enable_tier()
     site.create("t")
     site.alter("t", unset=["tier", "min_insync_replicas"])
@@ -136,14 +134,13 @@ def test_resetting_a_topic_leaves_it_tiered_by_default(level):
 
 
 def test_raising_the_level_or_changing_the_coordinators_settings_changes_no_existing_topic():
-    site = Site(DEFAULTS_FEATURE_LEVEL - 1)
+    site = Site(MIN_FEATURE_LEVEL - 1)
     site.create("early")
     site.create_offsets()
     site.flags = FLAGS
     site.enable_tier()
-    site.create("late")
     before = site.values()
-    site.commit(upgrade_features(site.image, api.UpgradeFeaturesRequest(), defaults=FLAGS))
+    site.commit(raise_to_minimum(site.image, defaults=FLAGS))
     assert site.values() == before
     assert site.told("early", "tier") == ("off", FROM_TOPIC)
     site.create("new")
@@ -291,15 +288,15 @@ LAG = "max_compaction_lag_ms"
 CHANGELOG = internal_topic("app", "sum", "state")
 
 
-def with_tables(level):
-    site = Site(level)
+def with_tables():
+    site = Site()
     for name in ("table", CHANGELOG, "__connect"):
         site.create(name, {"cleanup_policy": "compact"})
     return site
 
 
 def test_a_default_compaction_lag_covers_changelogs_and_names_them_as_a_risk():
-    site = with_tables(ERASURE_FEATURE_LEVEL)
+    site = with_tables()
     (risk,) = site.defaults(set={LAG: "1s"}).risks
     assert (risk.setting, list(risk.topics)) == (LAG, [CHANGELOG])
     site.create("new.sum.state", {"cleanup_policy": "compact"})
