@@ -59,7 +59,7 @@ def test_a_stopping_worker_finishes_a_long_job_and_takes_no_other():
     async def story(world):
         async def handle(job):
             started.append(job.offset)
-            await asyncio.sleep(900)
+            await asyncio.sleep(120)
 
         started = []
         await world.send(numbered(2))
