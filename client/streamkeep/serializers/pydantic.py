@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from math import isfinite
 from typing import Any, Generic, TypeVar
 
-from pydantic import BaseModel
+from pydantic import BaseModel, ValidationError
 
+from streamkeep.serializers.pydantic_differences import differences
+from streamkeep.serializers.pydantic_round_trips import RoundTrips
+from streamkeep.serializers.pydantic_sets import with_sorted_sets
 from streamkeep.serializers.pydantic_shapes import Shape
 
 B = TypeVar("B", bound=BaseModel)
@@ -21,21 +25,48 @@ class PydanticSerializer(Generic[B]):
     JSON. That happens with a `serialization_alias`, and with computed fields under `extra="forbid"`.
     `Json[...]` fields are written as strings that contain JSON.
 
-    Members follow the order of the model's fields, so equal keys produce equal bytes. The exceptions are
-    dicts and sets, which are written in iteration order.
+    It refuses a value that would be read back as something else: a masked secret, a subclass with further
+    fields, a member of a union that would become another class, or an excluded field that has a value.
+
+    Members follow the order of the model's fields, and sets are sorted, so equal keys produce equal bytes.
+    The exception is dicts, which keep their order.
     """
 
     def __init__(self, model: type[B]) -> None:
         self._model = model
-        self._shape: Shape | None = None
         self.name = model.__name__
 
     def encode(self, value: B) -> bytes:
-        """Encode a model. Raises TypeError for another class, and ValueError for a value that JSON cannot
-        represent."""
+        """Encode a model. Raises TypeError for another class, and ValueError for a value that would not be
+        read back as it is."""
+        data = self._write(value)
+        round_trips = self._round_trips
+        if round_trips.has_sets:
+            data = with_sorted_sets(value, data)
+        if not round_trips.is_certain(value):
+            self._check_read_back(value, data)
+        return data
+
+    def _check(self, value: B) -> None:
+        """Raise what `encode` would about a value that Streams writes as part of another."""
+        if not self._round_trips.is_certain(value):
+            self._check_read_back(value, self._write(value))
+
+    def _check_read_back(self, value: B, data: bytes) -> None:
+        try:
+            read = self.decode(data)
+        except ValidationError as error:
+            first = error.errors()[0]
+            path = ".".join(map(str, (self.name, *first["loc"])))
+            raise ValueError(f"{path} could not be read back: {first['msg']}") from None
+        for message in differences(value, read, self.name, self._round_trips.classes):
+            raise ValueError(message)
+
+    def _write(self, value: B) -> bytes:
+        """Return the model's own JSON. Streams' state uses it too, and has its own checks."""
         if not isinstance(value, self._model):
             raise TypeError(f"expected a {self.name}, not {type(value).__name__}")
-        has_json = self._of_model().has_json
+        has_json = self._shape.has_json
         text = value.model_dump_json(by_alias=True, round_trip=has_json)
         if "null" in text:
             lost = _lost_number(value.model_dump(by_alias=True, round_trip=has_json), json.loads(text))
@@ -49,7 +80,7 @@ class PydanticSerializer(Generic[B]):
     def decode(self, data: bytes) -> B:
         """Decode and validate a model. Raises ValueError (pydantic.ValidationError) with the invalid
         fields."""
-        shape = self._of_model()
+        shape = self._shape
         if shape.is_read_as_written:
             return self._model.model_validate_json(data)
         try:
@@ -58,15 +89,18 @@ class PydanticSerializer(Generic[B]):
             return self._model.model_validate_json(data)  # raises pydantic's own error
         return self._model.model_validate_json(text)
 
-    def _of_model(self) -> Shape:
-        """Return a cached description of how the JSON that the model writes differs from the JSON that it
-        accepts.
-        """
-        # Built on first use, because the model may refer to models that are defined after it.
-        if self._shape is None:
-            self._model.model_rebuild()
-            self._shape = Shape(self._model)
-        return self._shape
+    # These are built on first use, because the model may refer to models that are defined after it.
+
+    @cached_property
+    def _shape(self) -> Shape:
+        """How the JSON that the model writes differs from the JSON that it accepts."""
+        self._model.model_rebuild()
+        return Shape(self._model)
+
+    @cached_property
+    def _round_trips(self) -> RoundTrips:
+        self._model.model_rebuild()
+        return RoundTrips(self._model)
 
 
 def _lost_number(value: Any, written: Any) -> float | None:

@@ -10,12 +10,14 @@ from collections.abc import Callable
 from functools import cache
 from operator import is_
 from types import GenericAlias
-from typing import Any, get_args, get_origin
+from typing import TYPE_CHECKING, Any, get_args, get_origin
 
 import msgspec
 
 from streamkeep.datatypes.branches import without_branch
-from streamkeep.serializers import Serializer
+
+if TYPE_CHECKING:
+    from streamkeep.serializers.pydantic import PydanticSerializer
 
 JSON_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """The exceptions that JSON encoding or decoding raises for a value that does not match its type."""
@@ -72,12 +74,12 @@ def json_decoder(kind: Any) -> Callable[[bytes], Any]:
     """Return a function that decodes JSON as `kind`. It raises ValueError or msgspec.DecodeError for data
     that does not match the type."""
     if is_model(kind):
-        return _serializer(kind).decode
+        return model_serializer(kind).decode
     return msgspec.json.Decoder(kind, dec_hook=_decode_other).decode
 
 
 @cache
-def _serializer(model: Any) -> Serializer[Any]:
+def model_serializer(model: Any) -> PydanticSerializer[Any]:
     from streamkeep.serializers.pydantic import PydanticSerializer
 
     return PydanticSerializer(model)
@@ -86,7 +88,7 @@ def _serializer(model: Any) -> Serializer[Any]:
 def _encode_other(value: Any) -> Any:
     if is_model(type(value)):
         model: type = type(value)
-        return msgspec.Raw(_serializer(model).encode(value))
+        return msgspec.Raw(model_serializer(model)._write(value))
     if isinstance(value, deque):
         return list(value)
     if (plain := without_branch(without_numpy(value))) is not value:
@@ -98,7 +100,7 @@ def _decode_other(kind: Any, value: Any) -> Any:
     if kind is object:
         return value
     if is_model(kind):
-        return _serializer(kind).decode(encode_json(value))
+        return model_serializer(kind).decode(encode_json(value))
     container, arguments = get_origin(kind) or kind, get_args(kind)
     if container not in _CONTAINERS:
         raise TypeError(f"{kind!r} cannot be read from JSON")

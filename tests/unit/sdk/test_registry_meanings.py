@@ -49,15 +49,23 @@ def test_a_branch_survives_copies_changes_and_state_stores(registry, caplog):
     assert json.loads(UNTYPED.encode(value)) == json.loads(key_codec(dict).encode(value)) == value
 
 
-def test_a_value_that_the_program_built_gets_the_first_branch_and_one_warning(registry, caplog):
+def test_a_value_that_fits_several_records_is_refused(registry):
     serializer = RegistrySerializer(registry.url, "s", EVENT)
-    assert {serializer.encode({"id": 1})[5:] for _ in range(3)} == {b"\0\2"}
-    assert ["fits shop.Shipped and shop.Cancelled" in each.getMessage() for each in caplog.records] == [True]
+    with pytest.raises(ValueError, match=r"fits shop\.Shipped and shop\.Cancelled"):
+        serializer.encode({**serializer.decode(serializer.encode(("shop.Cancelled", {"id": 1})))})
 
 
-def test_a_record_that_a_map_takes_gives_a_warning(registry, caplog):
-    RegistrySerializer(registry.url, "s", [EVENT[0], {"type": "map", "values": "long"}]).encode({"id": 1})
-    assert ["is written as map" in each.getMessage() for each in caplog.records] == [True]
+def test_a_record_with_exactly_the_values_fields_comes_before_one_that_needs_a_default(registry):
+    note = {"name": "note", "type": "string", "default": ""}
+    noted = {"type": "record", "name": "Noted", "fields": [*EVENT[0]["fields"], note]}
+    serializer = RegistrySerializer(registry.url, "s", [noted, EVENT[0]])
+    assert serializer.decode(serializer.encode({"id": 1})).avro_branch == "shop.Shipped"
+
+
+def test_a_value_that_fits_a_record_and_a_map_is_refused(registry):
+    serializer = RegistrySerializer(registry.url, "s", [EVENT[0], {"type": "map", "values": "long"}])
+    with pytest.raises(ValueError, match=r"fits shop\.Shipped and map"):
+        serializer.encode({"id": 1})
 
 
 def test_an_older_record_gets_its_branch_in_the_wider_union_of_the_readers_schema(registry, caplog):

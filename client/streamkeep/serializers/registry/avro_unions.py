@@ -95,11 +95,29 @@ def _json_kinds(kind: Type) -> set[str]:
     return {"string" if kind.kind in _TEXTS + _BYTES else "object" if kind.kind in _OBJECTS else kind.kind}
 
 
+def _only_fit(value: Mapping[str, Any], fitting: list[Type]) -> Type | None:
+    """Choose among the records and the map that a dict fits, in a union that has several."""
+    if not fitting:
+        return None  # fastavro names the unknown fields.
+    # A record that needs none of its defaults fits better than one that does.
+    best = [each for each in fitting if each.kind == "map" or each.fields.keys() <= value.keys()]
+    if not any(each.kind == "record" for each in best):
+        best = fitting
+    names = " and ".join(map(branch_name, best))
+    if isinstance(value, Branch):
+        problem = f"was read as {value.avro_branch}, but here it fits only {names}"
+    elif len(best) > 1:
+        problem = f"fits {names}"
+    else:
+        return best[0]
+    raise ValueError(f"a value in a union {problem}; to choose a branch, pass (NAME, value)")
+
+
 class Brancher:
     """Puts a value's unions into fastavro's notation `(branch, value)`, wherever the choice is not obvious.
 
     `mixed` has the types that contain a mixed union. A value that remembers a branch which it still fits gets
-    that one. Any other gets fastavro's choice.
+    that one. A dict that could be several branches is refused, and any other value gets fastavro's choice.
     """
 
     def __init__(self, mixed: set[Type]) -> None:
@@ -186,23 +204,17 @@ class Brancher:
         return next((each for each in same or renamed or moved if self._fits(value, each)), None)
 
     def _usual(self, value: Any, union: Type) -> Type | None:
-        """Return the branch that fastavro chooses for a list or a dict."""
+        """Return the branch for a list or a dict. Raises ValueError if it would be a guess."""
         if not isinstance(value, Mapping):
             is_items = not isinstance(value, str | bytes | bytearray)
             arrays = [each for each in union.members if each.kind == "array" and is_items]
             return next((each for each in arrays if self._fits(value, each)), None)
-        fitting = [each for each in union.members if each.kind in _OBJECTS]
-        if len(fitting) > 1:
-            fitting = [each for each in fitting if self._fits(value, each)]
-        if not fitting:
-            return None  # fastavro names the unknown fields.
-        chosen = max(fitting, key=lambda it: (it.kind == "map", len(it.fields.keys() & value.keys())))
-        names = list(map(branch_name, fitting))
-        was = value.avro_branch if isinstance(value, Branch) else ""
-        if len(names) > 1 or (was and is_mixed(union)):
-            problem = f"was read as {was}, which it cannot be here" if was else f"fits {' and '.join(names)}"
-            self._warn(union, problem, chosen)
-        return chosen
+        objects = [each for each in union.members if each.kind in _OBJECTS]
+        if len(objects) > 1:
+            return _only_fit(value, [each for each in objects if self._fits(value, each)])
+        if objects and isinstance(value, Branch) and is_mixed(union):
+            self._warn(union, f"was read as {value.avro_branch}, which it cannot be here", objects[0])
+        return next(iter(objects), None)
 
     def _warn(self, union: Type, problem: str, chosen: Type) -> None:
         if union not in self._doubted:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from itertools import chain, compress, repeat
 from typing import Any, Generic, TypeVar
 
@@ -13,6 +14,7 @@ from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.datatypes.defaults import all_with_defaults
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
+from streamkeep.streams.declared_outputs import DeclaredOutput
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
@@ -220,6 +222,10 @@ class WithoutLeadIn(Operator):
 class Sink(Operator):
     """Serializes records and writes them to the output topic `step.topic`."""
 
+    @cached_property
+    def _output(self) -> DeclaredOutput:
+        return DeclaredOutput(self.step.value)
+
     def receive(self, batch: Columns, _side: int) -> None:
         self._write(self.step.topic, batch)
 
@@ -229,7 +235,8 @@ class Sink(Operator):
             batch = batch.with_keys(keys)
         if self.step.value.name not in ("str", "bytes"):
             batch = batch.with_values(all_with_defaults(batch.values))
-        encode, has_tombstones = self.step.value.encode, type(None) in set(map(type, batch.values))
+        kinds = set(map(type, batch.values))
+        encode, has_tombstones = self._output.encoder(batch.values, kinds), type(None) in kinds
         batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
         if self.step.value.name == "json":
             batch = with_decimal_types(batch, values)

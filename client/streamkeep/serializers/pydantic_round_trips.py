@@ -1,0 +1,169 @@
+"""Decides, once for each pydantic model, which of its values are certain to be read back unchanged.
+
+The result is a quick test. A value that does not pass it is not wrong, but must be decoded and compared. So
+only what is known to be harmless is listed here, and any other part of pydantic's core schema fails the test.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeAlias
+
+from pydantic import BaseModel
+
+Test: TypeAlias = Callable[[Any], bool]
+Node: TypeAlias = Mapping[str, Any]
+
+_JSON_SCALARS = frozenset({str, int, float, bool, type(None)})
+_JSON_NODES = frozenset({"str", "int", "float", "bool", "none"})
+_EXACT_NODES = _JSON_NODES | {"date", "time", "datetime", "timedelta", "decimal", "uuid"}
+_KEY_NODES = frozenset({"str", "int", "uuid", "date", "enum", "any"})
+_CUSTOM = ("serialization", "serialization_exclude", "serialization_exclude_if", "custom_init", "post_init")
+
+
+class RoundTrips:
+    """What the core schema of a model says about writing and reading its values."""
+
+    def __init__(self, model: type[BaseModel]) -> None:
+        self._tests: dict[str, Test] = {}
+        nodes = list(_nodes_in(model.__pydantic_core_schema__))
+        self._definitions = {each["ref"]: each for each in nodes if isinstance(each.get("ref"), str)}
+        self.classes = {each["cls"] for each in nodes if each["type"] in ("model", "dataclass")}
+        """The models and dataclasses that are declared anywhere in the model."""
+        self.has_sets = any(each["type"] in ("set", "frozenset") for each in nodes)
+        is_written_by_pydantic = model.model_dump_json is BaseModel.model_dump_json
+        self.is_certain = self._test(model.__pydantic_core_schema__) if is_written_by_pydantic else _never
+
+    def _test(self, node: Node) -> Test:
+        return _never if any(map(node.get, _CUSTOM)) else self._of_standard(node)
+
+    def _of_standard(self, node: Node) -> Test:  # noqa: PLR0911 - one for each kind of node
+        match node["type"]:
+            case "definitions" | "default":
+                return self._test(node["schema"])
+            case "definition-ref":
+                return self._of_reference(node["schema_ref"])
+            case "model":
+                return self._of_model(node)
+            case "nullable":
+                test = self._test(node["schema"])
+                return _always if test is _always else lambda value: value is None or test(value)
+            case "union" | "tagged-union":
+                return self._of_union(node)
+            case "list" | "set" | "frozenset" | "tuple" | "dict":
+                return self._of_container(node)
+        return _of_scalar(node)
+
+    def _of_reference(self, name: str) -> Test:
+        if name not in self._tests:
+
+            def recursively(value: Any) -> bool:
+                return self._tests[name](value)
+
+            self._tests[name] = recursively  # until the definition's own test is complete
+            self._tests[name] = self._test(self._definitions[name])
+        return self._tests[name]
+
+    def _of_model(self, node: Node) -> Test:
+        kind, inner, config = node["cls"], node["schema"], node.get("config", {})
+        if any(name.startswith("ser_json") and name != "ser_json_inf_nan" for name in config):
+            return _never
+        if node.get("root_model"):
+            return _of_attributes(kind, {"root": self._test(inner)})
+        if inner["type"] != "model-fields" or "serialization" in inner:
+            return _never
+        tests = {name: self._of_field(each) for name, each in inner["fields"].items()}
+        if config.get("extra_fields_behavior") == "allow":
+            tests["__pydantic_extra__"] = _is_json
+        return _of_attributes(kind, tests)
+
+    def _of_field(self, field: Node) -> Test:
+        is_simple = isinstance(field.get("validation_alias", ""), str) and not any(map(field.get, _CUSTOM))
+        return self._test(field["schema"]) if is_simple else _never
+
+    def _of_union(self, node: Node) -> Test:
+        if node["type"] == "union":
+            # JSON tells these apart, and pydantic prefers an exact match.
+            kinds = {each["type"] if isinstance(each, dict) else "" for each in node["choices"]}
+            return _always if kinds <= _JSON_NODES and node.get("mode", "smart") == "smart" else _never
+        if callable(node["discriminator"]):
+            return _never
+        tests = [self._test(each) for each in node["choices"].values()]
+        return lambda value: any(test(value) for test in tests)
+
+    def _of_container(self, node: Node) -> Test:
+        anything = {"type": "any"}
+        if node["type"] == "dict":
+            key = node.get("keys_schema", anything)
+            if key["type"] not in _KEY_NODES or self._test(key) is _never:
+                return _never
+            test = self._test(node.get("values_schema", anything))
+            if key["type"] == "any":
+                return _is_json if test in (_always, _is_json) else _never
+            return _always if test is _always else lambda value: all(map(test, value.values()))
+        items = node.get("items_schema", anything)
+        tests = {self._test(each) for each in (items if isinstance(items, list) else [items])}
+        if len(tests) != 1:
+            return _never
+        (test,) = tests
+        return _always if test is _always else lambda value: all(map(test, value))
+
+
+def _of_scalar(node: Node) -> Test:
+    match node["type"]:
+        case "any":
+            return _is_json
+        case "enum":
+            is_exact = all(type(each.value) in (str, int) for each in node["members"])
+        case "literal":
+            is_exact = all(isinstance(each, str | int | None) for each in node["expected"])
+        case other:
+            is_exact = other in _EXACT_NODES
+    return _always if is_exact else _never
+
+
+def _of_attributes(kind: type, tests: Mapping[str, Test]) -> Test:
+    needed = [(name, test) for name, test in tests.items() if test is not _always]
+
+    def is_certain(value: Any) -> bool:
+        if type(value) is not kind:
+            return False
+        for name, test in needed:  # noqa: SIM110 - a generator would double the cost
+            if not test(getattr(value, name)):
+                return False
+        return True
+
+    return is_certain
+
+
+def _is_json(value: Any) -> bool:
+    """Return whether a value of no declared type consists only of JSON's own types."""
+    kind = type(value)
+    if kind is dict:
+        return {str}.issuperset(map(type, value)) and _are_json(value.values())
+    return _are_json(value) if kind is list else kind in _JSON_SCALARS
+
+
+def _are_json(values: Iterable[Any]) -> bool:
+    return _JSON_SCALARS.issuperset(map(type, values)) or all(map(_is_json, values))
+
+
+def _always(_value: Any) -> bool:
+    return True
+
+
+def _never(_value: Any) -> bool:
+    return False
+
+
+def _nodes_in(part: Any) -> Iterable[Node]:
+    if isinstance(part, dict):
+        is_node = isinstance(part.get("type"), str)
+        if is_node:
+            yield part
+        for name, each in part.items():
+            if not (is_node and name in ("default", "metadata")):  # These hold the program's own data.
+                yield from _nodes_in(each)
+    elif isinstance(part, list | tuple):
+        for each in part:
+            yield from _nodes_in(each)
