@@ -770,7 +770,8 @@ SHAPES: Mapping[str, Shape] = {
 
 LINES = {
     "consume": "One record per line, or per item in YAML. A key or value that is not UTF-8 is "
-    "base64-encoded under `key_base64` or `value_base64`.",
+    "base64-encoded under `key_base64` or `value_base64`. One that is not shown as it is stored, such as "
+    "decoded Avro, also has its bytes under `stored_key` or `stored_value`, for `produce --json`.",
     "sql": "One row per line, or per item in YAML, with the query's columns as fields. NaN and infinities "
     "are strings.",
     "log dump": "One batch per line, or per item in YAML. With --records, its records are under `content`.",

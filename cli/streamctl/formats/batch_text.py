@@ -63,7 +63,7 @@ def batch_line(position: int, batch: RecordBatch) -> str:
 
 def record_fields(batch: RecordBatch) -> Iterator[JsonFields]:
     """Yield the records of a batch whose checksums have already been verified."""
-    columns = decode_batch(batch, check=False)
+    columns = decode_batch(batch, check=False, null_headers=True)
     for index in range(len(columns)):
         yield _record(columns, index)
 

@@ -4,6 +4,7 @@
 
 Only the value is required; a missing value is an error rather than a tombstone. `key_base64` and
 `value_base64` hold binary data, in headers too. The offset is ignored, because the topic assigns a new one.
+`stored_key` and `stored_value` replace a key or value that is still as `consume` has shown it.
 This module performs no I/O.
 """
 
@@ -11,12 +12,13 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, NamedTuple
 
+from streamctl.formats.json_text import checksum_of
 from streamctl.formats.lines import DOCUMENT_BEGINS, LineReader, Lines
-from streamctl.formats.rows import Rows
+from streamctl.formats.rows import Headers, Rows
 from streamkeep.producer.arguments import record_size
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_TIMESTAMP_MS, MIB
 
@@ -35,6 +37,8 @@ _FIELDS = (
     "value_base64",
     "headers",
     "record_type",
+    "stored_key",
+    "stored_value",
 )
 _KNOWN = frozenset(_FIELDS)
 _HEADER = '{"name": .., "value": ..}'
@@ -55,13 +59,14 @@ class JsonRecord(NamedTuple):
     timestamp_ms: int | None
     key: bytes | None
     value: bytes | None
-    headers: Sequence[tuple[str, bytes]]
+    headers: Headers
 
 
 class JsonRows:
     """A RowsReader that parses each non-empty line as a JSON record.
 
     If `repartition` is set, the records' "partition" fields are ignored.
+    `reencoded` has "key" or "value" if a schema will encode its text, whose stored bytes are then ignored.
     """
 
     noun = "line"
@@ -75,12 +80,14 @@ class JsonRows:
         max_line_bytes: int = MAX_LINE_BYTES,
         skip_bad: bool = False,
         repartition: bool = False,
+        reencoded: Container[str] = (),
     ) -> None:
         self._now_ms = now_ms
         self._max_record_bytes = max_record_bytes
         self._max_headers = max_headers
         self._skip_bad = skip_bad
         self._repartition = repartition
+        self._reencoded = reencoded
         self._reader = LineReader(max_line_bytes, reason="the limit for a line of JSON")
 
     def feed(self, chunk: bytes) -> Rows:
@@ -108,7 +115,9 @@ class JsonRows:
         return self._columns(numbers, records, bad)
 
     def _record(self, line: bytes) -> JsonRecord:
-        return parse_record(line, max_bytes=self._max_record_bytes, max_headers=self._max_headers)
+        return parse_record(
+            line, max_bytes=self._max_record_bytes, max_headers=self._max_headers, reencoded=self._reencoded
+        )
 
     def _columns(self, numbers: Sequence[int], records: Iterable[JsonRecord], bad: Sequence[str]) -> Rows:
         if not numbers:
@@ -124,7 +133,9 @@ class JsonRows:
         return [self._reader.text.note] if self._reader.text.note else []
 
 
-def parse_record(line: bytes, *, max_bytes: int, max_headers: int = MAX_HEADERS_PER_RECORD) -> JsonRecord:
+def parse_record(
+    line: bytes, *, max_bytes: int, max_headers: int = MAX_HEADERS_PER_RECORD, reencoded: Container[str] = ()
+) -> JsonRecord:
     """Parse one line of JSON into a record.
 
     Raises LineError if the record is invalid, is larger than `max_bytes`, or has more than `max_headers`
@@ -142,7 +153,7 @@ def parse_record(line: bytes, *, max_bytes: int, max_headers: int = MAX_HEADERS_
     if not isinstance(fields, dict):
         raise LineError(f" is {_kind(fields)}, not an object with the fields of a record")
     try:
-        record = _record(fields)
+        record = _record(fields, reencoded)
     except LineError as error:
         raise LineError(f": {error}") from None
     size = record_size(record.value, record.key, record.headers)
@@ -153,7 +164,7 @@ def parse_record(line: bytes, *, max_bytes: int, max_headers: int = MAX_HEADERS_
     return record
 
 
-def _record(fields: Mapping[str, Any]) -> JsonRecord:
+def _record(fields: Mapping[str, Any], reencoded: Container[str]) -> JsonRecord:
     if not fields.keys() <= _KNOWN:
         _check_names(fields, _FIELDS)
     if "value" not in fields and "value_base64" not in fields:
@@ -162,14 +173,26 @@ def _record(fields: Mapping[str, Any]) -> JsonRecord:
     if topic is not None and not isinstance(topic, str):
         raise _wrong("topic", "text", topic)
     _encoded("topic", topic or "")
+    key, value = _bytes(fields, "key"), _bytes(fields, "value")
+    if "stored_key" in fields and "key" not in reencoded:
+        key = _stored_unless_edited(fields, "stored_key", key)
+    if "stored_value" in fields and "value" not in reencoded:
+        value = _stored_unless_edited(fields, "stored_value", value)
     return JsonRecord(
         topic,
         _whole(fields, "partition", _MAX_PARTITION),
         _whole(fields, "timestamp_ms", MAX_TIMESTAMP_MS),
-        _bytes(fields, "key"),
-        _bytes(fields, "value"),
+        key,
+        value,
         _headers(fields.get("headers")),
     )
+
+
+def _stored_unless_edited(fields: Mapping[str, Any], name: str, shown: bytes | None) -> bytes | None:
+    stored = fields[name]
+    if not isinstance(stored, dict) or stored.keys() != {"base64", "shown_crc32"}:
+        raise LineError(f"{name} must be as `consume` has written it, or be left out")
+    return _decoded(name, stored["base64"]) if stored["shown_crc32"] == checksum_of(shown) else shown
 
 
 def _check_names(fields: Mapping[str, Any], known: Sequence[str]) -> None:
@@ -224,7 +247,7 @@ def _encoded(name: str, text: str) -> bytes:
         ) from None
 
 
-def _headers(items: object) -> Sequence[tuple[str, bytes]]:
+def _headers(items: object) -> Headers:
     if items is None or items == []:
         return ()
     if not isinstance(items, list):
@@ -232,14 +255,14 @@ def _headers(items: object) -> Sequence[tuple[str, bytes]]:
     return [_header(item) for item in items]
 
 
-def _header(item: object) -> tuple[str, bytes]:
+def _header(item: object) -> tuple[str, bytes | None]:
     if not isinstance(item, dict):
         raise _wrong("each header", _HEADER, item)
     _check_names(item, _HEADER_FIELDS)
     name, value = item.get("name"), _bytes(item, "value")
     if not isinstance(name, str):
         raise LineError("a header has no name")
-    if value is None:
+    if value is None and "value" not in item:
         raise LineError(f"the header '{name}' has no value; an empty one is \"\"")
     _encoded("name of a header", name)
     return name, value

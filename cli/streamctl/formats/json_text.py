@@ -4,6 +4,9 @@
 
 A null key or value is JSON null. Bytes that are not UTF-8 are base64-encoded, and the field name gets the
 suffix `_base64`. `json_input` reads this format. It is stable: fields may only be added, at the end.
+
+A key or value that is not shown as it is stored, such as decoded Avro, gets a further field: `stored_key` or
+`stored_value`. It has the stored bytes, and a checksum of what is shown, so that an edit can be recognized.
 """
 
 from __future__ import annotations
@@ -14,10 +17,11 @@ from collections.abc import Iterable, Sequence
 from itertools import repeat
 from json.encoder import encode_basestring as quoted
 from typing import Any
+from zlib import crc32
 
 from streamctl.escaping import escape_json
 from streamctl.formats.format_string import Columns
-from streamctl.formats.record_types import record_type_of
+from streamctl.formats.record_types import record_type_of, stored_bytes_of
 
 JsonFields = dict[str, Any]
 
@@ -58,16 +62,52 @@ def _lines(batch: Columns, before: str, *, parse: bool, has_type: bool) -> str:
     """
     topic = json.dumps(batch.topic, ensure_ascii=False).replace("%", "%%")
     head = f'{before}{{"topic": {topic}, "partition": {batch.partition}'
-    template = head + ', "offset": %d, "timestamp_ms": %d, %s, %s, "headers": %s}\n'
+    template = head + ', "offset": %d, "timestamp_ms": %d, %s, %s, "headers": %s%s}\n'
     rows = zip(
         batch.offsets,
         batch.timestamps_ms,
         repeat('"key": null', len(batch.values)) if batch.keys is None else _texts("key", batch.keys),
         map(_embedded, batch.values) if parse else _texts("value", batch.values),
         map(_with_type, _headers(batch), batch.values) if has_type else _headers(batch),
+        _stored_members(batch, parse=parse),
         strict=True,
     )
     return "".join(map(template.__mod__, rows))
+
+
+def checksum_of(shown: bytes | None) -> int | None:
+    return None if shown is None else crc32(shown)
+
+
+def _stored_members(batch: Columns, *, parse: bool) -> Iterable[str]:
+    keys = batch.keys or [None] * len(batch.values)
+    if not parse and {bytes, type(None)}.issuperset(map(type, (*keys, *batch.values))):
+        return repeat("", len(batch.values))
+    return [
+        _stored("key", key, key) + _stored("value", value, _as_parsed(value) if parse else value)
+        for key, value in zip(keys, batch.values, strict=True)
+    ]
+
+
+def _stored(name: str, item: bytes | None, shown: bytes | None) -> str:
+    """Return the member with an item's stored bytes, or nothing if they are the ones that are `shown`."""
+    if item is None or (stored := stored_bytes_of(item)) == shown:
+        return ""
+    fields = {"base64": base64.b64encode(stored).decode(), "shown_crc32": checksum_of(shown)}
+    return f', "stored_{name}": {json.dumps(fields)}'
+
+
+def _as_parsed(value: bytes | None) -> bytes | None:
+    """Return what `json_input` makes of an embedded value: it takes a string for text, and null for a
+    tombstone. It refuses all other JSON.
+    """
+    if value is None or not value.lstrip().startswith((b'"', b"null")):
+        return value
+    try:
+        text = json.loads(value.decode())
+        return None if text is None else text.encode()
+    except ValueError:
+        return value
 
 
 def _with_type(headers: str, value: bytes | None) -> str:

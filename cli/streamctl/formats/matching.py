@@ -54,7 +54,7 @@ def _found(pattern: Pattern, column: Sequence[bytes | None], indexes: Sequence[i
 
 
 def _in_headers(pattern: Pattern, headers: Headers) -> bool:
-    return any(pattern.search(b"%b=%b" % (name.encode(), value)) for name, value in headers)
+    return any(pattern.search(b"%b=%b" % (name.encode(), value or b"")) for name, value in headers)
 
 
 @dataclass(frozen=True, slots=True)

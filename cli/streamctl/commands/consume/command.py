@@ -47,9 +47,9 @@ Starts at the beginning and then waits for new records. -O end prints only new r
 current end, and --idle-timeout stops when no more records arrive. The records of each partition are printed
 in order. A time is ms since 1970, 2013-01-31, 2013-01-31T08:00:00Z, or relative to now, as in @-90s or
 @-1h30m; it is UTC unless it has an offset. With a range, the command exits at the end of the range. -o json
-prints one line of JSON per record, and -o yaml one list item. Both preserve binary data, so `produce --json`
-recreates the same records from the JSON. On a terminal, control characters in records are escaped; a pipe or
-a file gets the exact bytes.
+prints one line of JSON per record, and -o yaml one list item. Both preserve binary data, and the stored
+bytes of what a registry has decoded, so `produce --json` recreates the same records from the JSON. On a
+terminal, control characters in records are escaped; a pipe or a file gets the exact bytes.
 
 You can name several topics. A name with *, ? or [...] is a shell-style pattern. While the command waits, it
 also reads new partitions, and new topics that match a pattern, from their beginning.
@@ -255,6 +255,7 @@ async def _consume(
             rack=reading.rack,
             isolation=reading.isolation,
             idle_timeout_ms=reading.idle_timeout_ms,
+            null_headers=invocation.is_data,
             **reading.serializers(invocation),
         ) as consumer,
     ):
@@ -297,6 +298,7 @@ async def _consume_in_group(
             rack=reading.rack,
             isolation=reading.isolation,
             idle_timeout_ms=reading.idle_timeout_ms,
+            null_headers=invocation.is_data,
             **reading.serializers(invocation),
         ) as consumer,
     ):

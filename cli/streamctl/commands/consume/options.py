@@ -89,7 +89,7 @@ class ConsumeOptions:
         from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
         from streamctl.formats.format_string import prints_record_type
-        from streamctl.formats.record_types import NamingView
+        from streamctl.formats.record_types import RememberingView
 
         naming = "%y" if prints_record_type(self.form or "") else "--record-type" if self.record_type else ""
         decoding = "--decode" if self.decode else naming
@@ -101,8 +101,10 @@ class ConsumeOptions:
         if decoding and not registry:
             raise click.UsageError(f"{decoding} needs a schema registry; give --schema-registry URL")
         views = json_views(registry, plain_unions=self.plain_unions)
-        if naming:
-            views["value_serializer"] = NamingView(cast("JsonView", views["value_serializer"]))
+        if registry and (naming or invocation.is_data):
+            keys, values = (cast("JsonView", views[each]) for each in ("key_serializer", "value_serializer"))
+            views["key_serializer"] = RememberingView(keys)
+            views["value_serializer"] = RememberingView(values, names_types=bool(naming))
         return views
 
     def sink(self, invocation: Invocation) -> Sink:

@@ -83,7 +83,9 @@ key_base64 and value_base64. The topic field is used only if TOPIC is omitted. B
 has the current time, and is partitioned by its key.
 
 A record keeps the timestamp in its line, and retention is based on that timestamp. To copy a topic, use the
-same partitions and retention_ms as the original, as `topic create --like` does.
+same partitions and retention_ms as the original, as `topic create --like` does. Lines whose keys belong in
+other partitions are refused, unless you pass --repartition or --keep-partitions. What `consume` has decoded
+is copied as it was stored, unless you have edited it or pass --schema.
 
 With --schema, each value is JSON as `consume` prints it, and is encoded with that subject's Avro, Protobuf or
 JSON Schema from the context's schema registry. Bytes are base64, and times are ISO 8601. A value is stored
@@ -170,6 +172,11 @@ def _schema_options(command: F) -> F:
     "--repartition",
     is_flag=True,
     help="With --json: partition by key, ignoring the partition field.",
+)
+@click.option(
+    "--keep-partitions",
+    is_flag=True,
+    help="With --json: accept a record whose key belongs in another partition than the one that it names.",
 )
 @click.option(
     "-H",

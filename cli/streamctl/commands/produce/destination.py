@@ -10,6 +10,7 @@ from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamctl.formats.rows import Headers, Rows
 from streamkeep import Producer
 from streamkeep.errors import InvalidTopicNameError, UnknownTopicError
+from streamkeep_common.partitioning import KeyHashes
 
 MAX_REFUSALS = 1_000
 """How many nonexistent topics and partitions to remember, so that each is looked up only once."""
@@ -35,7 +36,7 @@ class Destination:
 
     `topic`, `partition` and `key` override those in the input. Without `topic`, each record must name its
     own. `headers` are appended to each record's headers. `find` looks up a topic, and raises CommandError if
-    it does not exist.
+    it does not exist. `keeps_partitions` turns `check_keys` off.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class Destination:
         partition: int | None = None,
         key: bytes | None = None,
         headers: Headers = (),
+        keeps_partitions: bool = False,
     ) -> None:
         self._find = find
         self._topic = topic
@@ -54,6 +56,11 @@ class Destination:
         self._headers = headers
         self._known: set[str] = set() if topic is None else {topic}
         self._refusals: dict[Target, Refusal] = {}
+        self._checks_keys = partition is None and not keeps_partitions
+        self._partition_counts: dict[str, int] = {}
+        self._all_partitioners = [KeyHashes("murmur2"), KeyHashes("crc32")]
+        self._partitioners: dict[str, list[KeyHashes]] = {}
+        """For each topic, the partitioners that agree with the partitions of all its keys so far."""
 
     def check(self, count: int) -> None:
         """Raise CommandError if a topic of `count` partitions lacks the partition given with -p."""
@@ -92,6 +99,30 @@ class Destination:
                 refused[target] = self._refusals[target] = refusal
         return refused
 
+    def check_keys(self, rows: Rows, targets: Sequence[Target], indexes: Iterable[int]) -> None:
+        """Raise CommandError if the topic's producers would send the key of one of these records to another
+        partition than the record names. That would split the key's records, as in a copy to more partitions.
+        """
+        keys = self.keys_of(rows)
+        if keys is None or not self._checks_keys:
+            return
+        for index in indexes:
+            (topic, partition), key = targets[index], keys[index]
+            if key is None or partition is None:
+                continue
+            count = self._partition_counts[topic]
+            self._partitioners[topic] = [
+                hashes
+                for hashes in self._partitioners.get(topic, self._all_partitioners)
+                if hashes[key] % count == partition or (hashes.randomizes_empty_keys and not key)
+            ]
+            if not self._partitioners[topic]:
+                raise CommandError(
+                    f"line {rows.numbers[index]}: its key does not belong in partition {partition} of the "
+                    f"{count} of topic '{topic}', so the key's records would be split; use --repartition to "
+                    "partition by key, or --keep-partitions if the topic's producers place keys themselves"
+                )
+
     async def _refusal(self, producer: Producer, target: Target) -> Refusal | None:
         if not target.topic:
             return Refusal("the field 'topic' is missing, and no TOPIC was given")
@@ -99,7 +130,7 @@ class Destination:
             if target.topic not in self._known:
                 await self._find(target.topic)
                 self._known.add(target.topic)
-            count = await producer.partitions_for(target.topic)
+            count = self._partition_counts[target.topic] = await producer.partitions_for(target.topic)
         except CommandError as error:
             return Refusal(error.message, "", error.exit_code)
         except (UnknownTopicError, InvalidTopicNameError) as error:

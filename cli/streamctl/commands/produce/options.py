@@ -39,6 +39,7 @@ class ProduceOptions:
     repartition: bool
     headers: tuple[tuple[str, bytes], ...]
     compression: Compression
+    keep_partitions: bool = False
     due: datetime | timedelta | None = None
     schema: str | None = None
     schema_version: int | None = None
@@ -70,6 +71,8 @@ class ProduceOptions:
             )
         if self.repartition and self.partition is not None:
             raise click.UsageError("-p and --repartition cannot be used together")
+        if self.keep_partitions and (not self.is_json or self.repartition or self.partition is not None):
+            raise click.UsageError("--keep-partitions requires --json, without -p or --repartition")
         self._check_form()
         self._check_schemas()
         self._warn_of_malformed_due()
@@ -126,7 +129,12 @@ class ProduceOptions:
         from streamctl.commands.produce.destination import Destination
 
         return Destination(
-            find, topic=self.topic, partition=self.partition, key=self.key, headers=self.headers
+            find,
+            topic=self.topic,
+            partition=self.partition,
+            key=self.key,
+            headers=self.headers,
+            keeps_partitions=self.keep_partitions,
         )
 
     def reader(self) -> RowsReader:
@@ -146,6 +154,7 @@ class ProduceOptions:
                 max_headers=MAX_HEADERS_PER_RECORD - len(self._own_headers),
                 skip_bad=self.skip_bad,
                 repartition=self.repartition,
+                reencoded=[part for part, it in (("key", self.key_schema), ("value", self.schema)) if it],
             )
         if self.framing == WHOLE:
             return WholeRows(max_bytes=room)

@@ -132,9 +132,11 @@ class RecordSender:
         unroutable = [index for index in routable if targets[index] in refusals] if refusals else []
         if unroutable and not self._skip_bad:
             routable = range(unroutable[0])
-        for target, indexes in group_by_target(targets, routable):
-            if target not in refusals:
-                await self._send(target, rows.pick(indexes))
+        sendable = [index for index in routable if targets[index] not in refusals] if refusals else routable
+        # Some keys fit by chance, so all are checked before any is sent.
+        self._destination.check_keys(rows, targets, sendable)
+        for target, indexes in group_by_target(targets, sendable):
+            await self._send(target, rows.pick(indexes))
         for index in unroutable:
             text, hint, code = refusals[targets[index]]
             self._report_bad_line(self._with_line_number(rows.numbers[index], text), hint, code)

@@ -21,6 +21,7 @@ from streamkeep.errors import (
     NotEnoughReplicasError,
     StreamkeepError,
 )
+from streamkeep.producer.producer import close_quietly
 from streamkeep_common.limits import MIB
 from tests.unit.sdk.world import World, in_world
 
@@ -59,6 +60,7 @@ def sent(
     advance: Callable[[int], None] | None = None,
     errors: Sequence[StreamkeepError] = (),
     refused_times_ms: Sequence[int] = (),
+    keeps_partitions: bool = False,
 ) -> tuple[list[list[bytes | None]], RecordSender, CommandError | None]:
     """What is then in the three partitions of `t` and the one of `u`, who sent it, and the complaint."""
 
@@ -68,7 +70,9 @@ def sent(
         world.cluster.refused_times_ms.update(refused_times_ms)
         complaint = None
         async with world.client() as client, Producer(client) as producer:
-            destination = Destination(find, topic=topic, partition=partition, headers=headers)
+            destination = Destination(
+                find, topic=topic, partition=partition, headers=headers, keeps_partitions=keeps_partitions
+            )
             sender = RecordSender(producer, reader, destination, skip_bad=skip_bad, advance=advance)
             try:
                 await sender.send_all(0)
@@ -134,7 +138,7 @@ def test_of_what_was_sent_and_not_answered_before_ctrl_c_the_number_is_known(
             sender = RecordSender(producer, line_reader(), Destination(find, topic="t"))
             sending = asyncio.create_task(sender.send_all(0))
             await asyncio.wait([sending])
-            await producer.close(timeout_ms=0)
+            await close_quietly(producer, timeout_ms=0)
         assert (sender.acknowledged, sender.unknown) == (1, 2)
 
     in_world(story)
