@@ -22,8 +22,8 @@ OFFSETS_PARTITIONS = 50
 """The partition count of the offsets topic. It can never change, as each group's partition depends on it."""
 
 PROVISIONAL_METADATA = "streamkeep:start"
-"""The offset metadata that marks a stored offset as only the group's starting position, as opposed to an
-offset that the application committed.
+"""The metadata with which clients up to 0.8.0 store the offset at which a group has started. Retention does
+not take such an offset as proof that the group is done with earlier records.
 """
 
 TRANSACTIONS_TOPIC = "__transaction_state"

@@ -46,9 +46,7 @@ def make_assignment(group: Group, member: Member, topics: Topics, number: int) -
 
     `number` is the message's sequence number on the member's stream.
     """
-    assignment = Assignment(
-        number=number, member_epoch=member.epoch, offsets_are_provisional=group.offsets_are_provisional
-    )
+    assignment = Assignment(number=number, member_epoch=member.epoch)
     for topic_id, numbers in as_columns(member.readable):
         places = [group.offsets.get((topic_id, each), NO_OFFSET) for each in numbers]
         assignment.topics.add(

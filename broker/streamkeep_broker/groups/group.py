@@ -16,7 +16,6 @@ from streamkeep_broker.groups.consumer_protocol import decode_assignment, decode
 from streamkeep_broker.groups.records import Change, as_columns
 from streamkeep_common.errors import InconsistentGroupProtocolError, UnsupportedFeatureError
 from streamkeep_common.share_groups import SHARE_PROTOCOL_TYPE
-from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.group_records_pb2 import (
     ClassicMemberRecord,
     ConsumerMemberRecord,
@@ -225,12 +224,6 @@ class Group:
             or self.queue_slots
             or self.record.ByteSize()
         )
-
-    @property
-    def offsets_are_provisional(self) -> bool:
-        """Whether the group's offsets only record where its consumers started, with no progress committed."""
-        is_provisional = (each.metadata == PROVISIONAL_METADATA for each in self.offsets.values())
-        return bool(self.offsets) and not self.producers and all(is_provisional)
 
     @property
     def unstable(self) -> dict[Partition, str]:

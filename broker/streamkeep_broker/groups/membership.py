@@ -15,7 +15,6 @@ from streamkeep_broker.groups.records import (
     assignment_change,
     group_change,
     member_change,
-    offset_change,
 )
 from streamkeep_broker.groups.topics import check_subscription
 from streamkeep_common.errors import (
@@ -96,12 +95,11 @@ def join(
         if holder is not None:
             raise FencedInstanceError(f"a newer process has joined {group.name} as {request.instance_id}")
         raise UnknownMemberError(f"group {group.name} has no member {request.member_id}")
-    expired = _expire_starts(group, holder) if request.is_first_join else []
     if holder is not None:
-        return [*expired, *_replace(group, holder, request.member_id, about, now_ms)]
+        return _replace(group, holder, request.member_id, about, now_ms)
     if len(group.members) >= MAX_GROUP_MEMBERS:
         raise GroupFullError(f"group {group.name} already has the maximum of {MAX_GROUP_MEMBERS} members")
-    return [*expired, raise_epoch(group), member_change(group.name, request.member_id, about)]
+    return [raise_epoch(group), member_change(group.name, request.member_id, about)]
 
 
 def resubscribe(
@@ -140,18 +138,6 @@ def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since
     if group.kind is GroupKind.SHARE:  # Its members do not compete for partitions, so it never rebalances.
         record.assignment_epoch = record.group_epoch
     return group_change(group.name, record)
-
-
-def _expire_starts(group: Group, replaced: Member | None) -> list[Change]:
-    """Return tombstones that delete a group's start offsets, if the group has no running consumers.
-
-    Start offsets are saved automatically, to record where the consumers began to read. Nothing is deleted if
-    the group has committed real offsets, or has any member other than `replaced`, which is the old member of
-    a consumer that has just restarted.
-    """
-    if any(each is not replaced for each in group.members.values()) or not group.offsets_are_provisional:
-        return []
-    return [offset_change(group.name, *partition, None) for partition in group.offsets]
 
 
 def _rejoin(group: Group, member: Member, request: JoinGroup, about: ConsumerMemberRecord) -> list[Change]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import sys
 from collections.abc import Generator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
@@ -543,7 +543,8 @@ class Producer(Handle, Generic[K, V]):
 
 def close_quietly(producer: Producer[Any, Any], *, timeout_ms: int | None = None) -> None:
     """Close a producer without raising its failures, like the asyncio producer's function of this name."""
-    producer._close(timeout_ms, raises=False)
+    with suppress(StreamkeepError):
+        producer._close(timeout_ms, raises=True)
 
 
 def _row(record: ProducerRecord[bytes, bytes]) -> Row:

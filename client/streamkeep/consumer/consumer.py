@@ -318,8 +318,7 @@ class Consumer(Generic[K, V]):
         instead, and `commit()` does nothing in that call.
 
         `close` also calls `on_revoked`. A `commit()` there skips the most recent record or batches, unless
-        your `for` loop ended without an exception and cannot have caught one. Do not rely on that exception
-        to the rule, which is deprecated: commit before you leave the loop or close.
+        your `for` loop ended without an exception and cannot have caught one.
         """
         await self.member.subscribe(
             topics, tied=tied, on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost

@@ -70,7 +70,6 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.tasks import start_task
-from streamkeep_common.topics import PROVISIONAL_METADATA
 
 _NEAR_RECORDS = 256
 """How many records to split off into a small batch after an undecodable record. Skipping a record copies the
@@ -524,10 +523,7 @@ class Member:
             found = {}
         if isinstance(found, StreamkeepError):
             raise found
-        committed = {
-            each: offset for each, offset in found.items() if offset.metadata != PROVISIONAL_METADATA
-        }
-        return {each: committed.get(each) for each in named}
+        return {each: found.get(each) for each in named}
 
     async def _find(self, starts: Mapping[TopicPartition, Start]) -> dict[TopicPartition, int]:
         """Resolve each partition's start position, such as "earliest" or "committed", to an offset."""

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from streamkeep.groups.offsets import CommittedOffset, partitions_message
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.groups_pb2 import (
     Assignment,
     JoinAccepted,
@@ -133,10 +132,9 @@ class Membership:
         assigned again. Call `gain` to get the newly assigned partitions.
         """
         self._assignment, self.epoch = assignment.number, assignment.member_epoch
-        metadata = PROVISIONAL_METADATA if assignment.offsets_are_provisional else ""
         self._given = {
             TopicPartition(topic.topic, number): AssignedPartition(
-                topic.topic_id, None if offset < 0 else CommittedOffset(offset, metadata, epoch)
+                topic.topic_id, None if offset < 0 else CommittedOffset(offset, leader_epoch=epoch)
             )
             for topic in assignment.topics
             for number, offset, epoch in zip(

@@ -317,7 +317,6 @@ class MemberSession:
         if message.HasField("accepted"):
             self.membership.accepted(message.accepted)
             self.is_accepted = True
-            self._request.is_first_join = False
             self._woken.set()
         self._outbox.answered(message.commits)
         if message.HasField("assignment"):

@@ -42,9 +42,8 @@ that stops without `leave`, or leaves with `keeps_place`, keeps its partitions u
 process that joins with the same instance id (and a new member id) takes them over at once. The earlier process,
 if it is still running, receives FENCED_INSTANCE.
 
-PROVISIONAL OFFSETS. A member that looks up its starting offset, such as the end of a partition, commits it with
-the metadata `streamkeep:start`, so that the next owner does not look up a later one. If a group has only such
-offsets, they are deleted when an application joins for the first time and finds no other member.
+START OFFSETS. A member that looks up its starting offset, such as the end of a partition, commits it, so that
+the next owner does not look up a later one.
 
 COMPATIBILITY. The rules of broker.proto apply.
 """
@@ -300,9 +299,7 @@ class JoinGroup(_message.Message):
     rack: _builtins.str
     """The member's rack; empty = unspecified. The assignor prefers to give it partitions with a replica in that rack."""
     is_first_join: _builtins.bool
-    """The application is joining for the first time since it subscribed. If no other member is left and all of the
-    group's offsets are provisional, the host deletes them.
-    """
+    """Ignored. Leave it unset: brokers up to 0.8.0 take it as a request to forget where the group has started."""
     @_builtins.property
     def subscription(self) -> Global___Subscription:
         """The member's subscription."""
@@ -566,9 +563,7 @@ class Assignment(_message.Message):
     member_epoch: _builtins.int
     """The member's epoch from now on; never lower than before. At least 1."""
     offsets_are_provisional: _builtins.bool
-    """All of the group's offsets are provisional. The member must send an application's commit even if it repeats
-    one.
-    """
+    """Set only by brokers up to 0.8.0. Ignore it."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___AssignedTopic]:
         """Empty if the member is assigned no partitions."""
@@ -1203,7 +1198,7 @@ class ReaderPosition(_message.Message):
     leader epoch are summed up by their lowest and their highest offset.
     """
     offset: _builtins.int
-    """The next offset to consume. It is 0 for a provisional offset, and for a reader of the topic that has none here."""
+    """The next offset to consume. It is 0 for a start that a client up to 0.8.0 has stored, and for a reader of the topic that has none here."""
     leader_epoch: _builtins.int
     """As in PartitionOffset."""
     def __init__(

@@ -42,9 +42,8 @@ that stops without `leave`, or leaves with `keeps_place`, keeps its partitions u
 process that joins with the same instance id (and a new member id) takes them over at once. The earlier process,
 if it is still running, receives FENCED_INSTANCE.
 
-PROVISIONAL OFFSETS. A member that looks up its starting offset, such as the end of a partition, commits it with
-the metadata `streamkeep:start`, so that the next owner does not look up a later one. If a group has only such
-offsets, they are deleted when an application joins for the first time and finds no other member.
+START OFFSETS. A member that looks up its starting offset, such as the end of a partition, commits it, so that
+the next owner does not look up a later one.
 
 COMPATIBILITY. The rules of broker.proto apply.
 """

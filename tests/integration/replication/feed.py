@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import Self
 
 from streamkeep import Consumer, Delivery, Producer
+from streamkeep.producer.producer import close_quietly
 from tests.support.waiting import DEADLINE_S
 
 PAUSE_S = 0.002
@@ -50,7 +51,7 @@ class Feed:
         assert self._sending is not None
         self._sending.cancel()
         await asyncio.gather(self._sending, return_exceptions=True)
-        await self._producer.close(timeout_ms=0 if error else None)
+        await close_quietly(self._producer, timeout_ms=0 if error else None)
         if error is None:
             for delivery in self._deliveries:
                 await delivery

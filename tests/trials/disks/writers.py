@@ -6,6 +6,7 @@ from collections import defaultdict
 from contextlib import suppress
 
 from streamkeep import Consumer, Producer, StreamkeepError
+from streamkeep.producer.producer import close_quietly
 
 SMALL, LARGE, TRANSFERS, TABLE = "small", "large", "transfers", "table"
 TOPICS = {
@@ -56,7 +57,7 @@ class Writers:
                         await write(producer, next(numbers))
             finally:
                 with suppress(StreamkeepError):
-                    await producer.close(timeout_ms=0)
+                    await close_quietly(producer, timeout_ms=0)
             await asyncio.sleep(0.2)
 
     async def _append(self, topic, size, pause_s):

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 
 from streamkeep import ConsumedBatch, Consumer, Delivery, Producer
 from streamkeep.errors import NotEnoughReplicasError, StreamkeepError
+from streamkeep.producer.producer import close_quietly
 from tests.trials.replication.judge import Reading, Writing
 
 TOPIC = "history"
@@ -94,7 +95,7 @@ class Writer:
                 await asyncio.sleep(rng.random() * PAUSE_S)
             crashes = not self.stopping and rng.random() < 0.5
         finally:
-            await producer.close(timeout_ms=0 if crashes else None)
+            await close_quietly(producer, timeout_ms=0 if crashes else None)
             await asyncio.gather(*(teller.end() for teller in tellers))
 
 

@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import NamedTuple, Self
 
 from streamkeep import Delivery, Producer
+from streamkeep.producer.producer import close_quietly
 
 WRITE_EVERY_S = 0.005
 AFTER_S = 1.0
@@ -53,7 +54,7 @@ class PacedWriter:
         assert self._writing is not None
         self._writing.cancel()
         await asyncio.gather(self._writing, return_exceptions=True)
-        await self._producer.close(timeout_ms=0 if error else None)
+        await close_quietly(self._producer, timeout_ms=0 if error else None)
         await asyncio.gather(*self._waiting, return_exceptions=bool(error))
 
     async def stall_s(self, struck_s: float, *, within_s: float) -> float:

@@ -66,7 +66,12 @@ class Host:
         Yields a function that raises if the membership has failed."""
         timeout_ms = round(self._session_timeout_s * 1_000)
         async with Consumer(
-            self._client, group=group, client_id=self.name, session_timeout_ms=timeout_ms, start="latest"
+            self._client,
+            group=group,
+            client_id=self.name,
+            session_timeout_ms=timeout_ms,
+            start="latest",
+            reset="latest",
         ) as consumer:
             await consumer.subscribe(CONTROL_TOPIC)
             polling = start_task(_keep_polling(consumer))

@@ -18,7 +18,6 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import PartitionNotOwnedError, StreamkeepError, UnknownTopicError
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.tasks import start_task
-from streamkeep_common.topics import PROVISIONAL_METADATA
 
 _logger = get_logger(__name__)
 
@@ -148,21 +147,10 @@ class GroupCommits:
         self._fetcher = fetcher
         self._positions = positions
         self._progress = CommitProgress()
-        self._provisional: set[TopicPartition] = set()
-        """The partitions whose committed offset is only the group's initial position. The application's next
-        commit includes them even if it has read nothing.
-        """
 
     def begin(self, topic_partition: TopicPartition, committed: CommittedOffset | None) -> None:
         """Start tracking a partition from its committed offset, if it has one."""
         self._progress.begin(topic_partition, None if committed is None else committed.offset)
-        self._note_provisional(topic_partition, committed)
-
-    def _note_provisional(self, topic_partition: TopicPartition, committed: CommittedOffset | None) -> None:
-        if committed is not None and committed.metadata == PROVISIONAL_METADATA:
-            self._provisional.add(topic_partition)
-        else:
-            self._provisional.discard(topic_partition)
 
     def lose(self, partitions: Sequence[TopicPartition], error: StreamkeepError) -> None:
         """Record that these partitions were reassigned before this member could commit. If any has
@@ -264,7 +252,6 @@ class GroupCommits:
                 self._progress.answered(each, is_committed=each not in failed)
                 if each not in failed:
                     self.uncommitted.committed(each, offsets[each].offset)
-                    self._note_provisional(each, offsets[each])
             if outcome.done():
                 return
             if isinstance(result, StreamkeepError):
@@ -301,7 +288,7 @@ class GroupCommits:
                 if scope is Scope.PROCESSED:
                     done = self._positions.done(each)
                     offset = self._progress.processed(each, done=done, delivered=delivered)
-                is_due = self._progress.is_due(each, offset) or each in self._provisional
+                is_due = self._progress.is_due(each, offset)
             if is_due:
                 epoch = reader.position_epoch if offset == reader.position else 0
                 offsets[each] = CommittedOffset(offset, leader_epoch=epoch)

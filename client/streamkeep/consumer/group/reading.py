@@ -29,7 +29,6 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownServerError, UnknownTopicError
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.tasks import start_task
-from streamkeep_common.topics import PROVISIONAL_METADATA
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
 
 _logger = get_logger(__name__)
@@ -373,7 +372,7 @@ class GroupReading:
             if isinstance(start, StreamkeepError):
                 reader.fail(start)
             elif committed is None and start != BEGINNING:
-                unsaved[reader] = CommittedOffset(start, "" if self._auto_commits else PROVISIONAL_METADATA)
+                unsaved[reader] = CommittedOffset(start)
             self.commits.begin(each, committed)
         if unsaved:
             self._unsaved.update(unsaved)
@@ -470,5 +469,4 @@ def _join_request(options: ConsumerOptions) -> JoinGroup:
         max_processing_ms=group.max_processing_ms or 0,
         client_id=group.client_id or Path(sys.argv[0]).name,
         rack=options.rack,
-        is_first_join=True,
     )

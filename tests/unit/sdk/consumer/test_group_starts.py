@@ -53,34 +53,31 @@ async def start_elsewhere(cluster, simulation):
 
 
 @pytest.mark.parametrize("instance_id", ["", "static"])
-def test_a_program_that_never_commits_starts_at_the_end_on_every_run(instance_id):
+def test_a_program_that_never_commits_keeps_its_first_start(instance_id):
     async def program(client, _cluster, _simulation):
-        for _ in range(2):
+        for expected in ([], [b"between runs"], [b"between runs"] * 2):
             async with member(client, instance_id=instance_id) as consumer:
                 await consumer.subscribe("t")
-                assert await values(consumer) == []
-                await write(client, b"live")
-                assert await values(consumer) == [b"live"]
-                assert await consumer.committed() == {("t", 0): None}
+                assert await values(consumer) == expected
+                assert (await consumer.committed())["t", 0].offset == 1
             await write(client, b"between runs")
 
     on_a_cluster(program)
 
 
-def test_it_also_starts_at_the_end_after_it_was_killed():
+def test_it_also_keeps_its_start_after_it_was_killed():
     async def program(client, cluster, simulation):
         (await start_elsewhere(cluster, simulation)).kill()
         await write(client, b"between runs")
         await asyncio.sleep(15)
         async with member(client) as consumer:
             await consumer.subscribe("t")
-            assert await values(consumer) == []
+            assert await values(consumer) == [b"between runs"]
 
     on_a_cluster(program)
 
 
-@pytest.mark.parametrize("commits", [False, True])
-def test_the_successor_of_a_killed_member_inherits_its_start_and_can_commit_it(commits):
+def test_the_successor_of_a_killed_member_inherits_its_start():
     async def program(client, cluster, simulation):
         first = await start_elsewhere(cluster, simulation)
         await write(client, b"new")
@@ -88,12 +85,10 @@ def test_the_successor_of_a_killed_member_inherits_its_start_and_can_commit_it(c
             await consumer.subscribe("t")
             first.kill()
             await until(consumer.assignment, 15, "the successor has the partition")
-            if commits:
-                await consumer.commit()
             assert await values(consumer) == [b"new"]
         async with member(client) as consumer:
             await consumer.subscribe("t")
-            assert await values(consumer) == ([b"new"] if commits else [])
+            assert await values(consumer) == [b"new"]
 
     on_a_cluster(program)
 
