@@ -29,7 +29,10 @@ POLL_S = 1.0
 """How often a worker looks for entries, and how soon any sender tries again after an outage."""
 RENEW_S = 2.0
 CLOSE_S = 2.0
-"""How long a process that ends goes on sending. Workers send what is left."""
+"""How long a process that ends goes on claiming entries. Workers send what is left."""
+FINISH_S = 10.0
+"""How long it then waits for the jobs that are on their way, which a worker would otherwise send again."""
+RELEASE_S = 2.0
 WARNING_INTERVAL_S = 60.0
 
 _clock = RealClock()
@@ -62,6 +65,9 @@ class Sender:
         self._polled: set[str] = set()
         self._is_closing = False
         self._thread: threading.Thread | None = None
+        self._claiming = threading.Lock()
+        """Held together with a claim."""
+        self._may_claim = True
         self._renewed_s = -inf
         self._warned_s: dict[str, float] = {}
 
@@ -94,10 +100,13 @@ class Sender:
             self._changed.notify()
         if self._thread is not None:
             self._thread.join(CLOSE_S)
+        self._may_claim = False
+        if self._claiming.acquire(timeout=FINISH_S):
+            self._claiming.release()
         # The thread's waits then fail, and it releases its claim. What was not delivered stays in the outbox.
         close_quietly(self._producer, timeout_ms=0)
         if self._thread is not None:
-            self._thread.join(CLOSE_S)
+            self._thread.join(RELEASE_S)
 
     def _notify(self) -> None:
         if self._thread is None and not self._is_closing:
@@ -149,7 +158,14 @@ class Sender:
         _return_pooled_connection()
         self._producer.start()
         self._producer.partitions_for(topic)  # Its first call can take long, so it precedes the claim.
-        claim, self._renewed_s = outbox.Claim(ids), _clock.monotonic()
+        with self._claiming:
+            if not self._may_claim:
+                raise ClosedError("the sender is closed")
+            self._send_claimed(outbox.Claim(ids), topic)
+        return len(ids) == outbox.ENTRIES_AT_A_TIME
+
+    def _send_claimed(self, claim: outbox.Claim, topic: str) -> None:
+        self._renewed_s = _clock.monotonic()
         try:
             wanted = self._without_cancelled(claim.entries)
             self._deliver(claim, topic, [each for each in wanted if not each.refusals])
@@ -160,7 +176,6 @@ class Sender:
             self._remove_stored()  # Otherwise another sender would repeat them at once.
             claim.release()
             raise
-        return len(ids) == outbox.ENTRIES_AT_A_TIME
 
     def _without_cancelled(self, entries: list[OutboxEntry]) -> list[OutboxEntry]:
         if self._results is None:

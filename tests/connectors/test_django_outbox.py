@@ -223,6 +223,25 @@ def test_the_last_release_and_this_one_send_each_others_tasks(project, db, tmp_p
     assert project.finish() == ["new web"]
 
 
+def test_a_process_that_ends_in_the_middle_of_a_backlog_repeats_no_task(project):
+    project.migrate()
+    project.run("""
+import threading
+from streamkeep_django import sender
+sender.CLOSE_S, is_sending = 0, threading.Event()
+def slowly(self, *arguments, outcome_of=sender.Sender._outcome_of):
+    is_sending.set()
+    time.sleep(0.01)
+    return outcome_of(self, *arguments)
+sender.Sender._outcome_of = slowly
+with atomic():
+    for number in range(150):
+        echo.enqueue(number)
+is_sending.wait()
+""")
+    assert project.finish() == list(range(150))
+
+
 def test_the_work_of_sending_a_task_does_not_grow_with_the_backlog(project):
     project.migrate()
     said = project.run("""
