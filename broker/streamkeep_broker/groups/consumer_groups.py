@@ -203,15 +203,14 @@ class ConsumerGroups:
         self,
         group_name: str,
         member_id: str,
-        subscription: Subscription | None,
+        subscription: Subscription,
         principal_groups: Iterable[str] = (),
     ) -> None:
-        """Store the member's subscription, unless it is None, and its token's groups, if they differ."""
+        """Store the member's subscription and its token's groups, if they differ."""
         group, member, _ = self._find(group_name, member_id)
-        wanted = member.about.subscription if subscription is None else subscription
-        stored = self._environment.topics.groups_to_store(wanted, principal_groups)
-        if wanted != member.about.subscription or stored != list(member.about.principal_groups):
-            self._store.write(resubscribe(group, member, wanted, stored))
+        stored = self._environment.topics.groups_to_store(subscription, principal_groups)
+        if subscription != member.about.subscription or stored != list(member.about.principal_groups):
+            self._store.write(resubscribe(group, member, subscription, stored))
             self._rebalances.schedule(group)
 
     def owns(self, group_name: str, member_id: str, owned: OwnedPartitions) -> None:

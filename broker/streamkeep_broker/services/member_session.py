@@ -235,8 +235,6 @@ class MemberSession:
         if request.HasField("queue"):
             shard.queues.find(self._group).receive(self._member_id, self, self._lease_throttle, request.queue)
         if request.HasField("heartbeat"):
-            if groups := self._stream.info.groups:  # The feature level may not have allowed them at the join.
-                shard.consumers.subscribe(*member, None, groups)
             shard.consumers.heartbeat(*member, request.heartbeat)
         if request.HasField("leave"):
             self._is_leaving = True

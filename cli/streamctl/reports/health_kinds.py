@@ -124,16 +124,6 @@ CA_EXPIRING = {
 }
 """The same for a CA in a listener's CA file, unless the file also has its renewal."""
 
-EXPIRY_UNCHECKED = {
-    category: _notice(
-        "expiry-unchecked",
-        category=category,
-        audience=Audience.CLUSTER,
-        template="does not report when its certificates expire until it is upgraded",
-    )
-    for category in ("broker", "coordinator")
-}
-"""A server does not report these times, because it has not been upgraded yet."""
 
 CONNECTIONS_NEAR_LIMIT = {
     category: _warning(

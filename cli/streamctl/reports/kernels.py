@@ -17,7 +17,6 @@ from streamctl.reports.problems import Problem
 from streamctl.text import brokers_text, counted, id_list
 from streamkeep import StreamkeepError
 from streamkeep_common.balance import Racks, Replicas, siblings
-from streamkeep_common.loopback import is_on_loopback
 
 if TYPE_CHECKING:
     from streamkeep_proto.v1.broker_pb2 import LogDir
@@ -50,7 +49,7 @@ def shared_kernels(
 
     A cluster on loopback is meant to be on one machine.
     """
-    networked = {each.broker_id for each in brokers if not _is_on_loopback(each)}
+    networked = {each.broker_id for each in brokers if not each.on_loopback}
     kernels = [each & networked for each in brokers_by_kernel(dirs)]
     for kernel in (each for each in kernels if len(each) > 1):
         if not (crowded := _crowded(kernel, brokers, topics)):
@@ -65,11 +64,6 @@ def shared_kernels(
             example=f"{topic}:{partition}",
             remedy=_ADD_HOSTS if hosts < len(replicas) else _remedy_with_racks(kernel, brokers),
         )
-
-
-def _is_on_loopback(broker: BrokerInfo) -> bool:
-    """`address` is that of the caller's listener, which is all that an older coordinator tells."""
-    return broker.on_loopback if broker.HasField("on_loopback") else is_on_loopback(broker.address)
 
 
 def _crowded(

@@ -100,9 +100,7 @@ def _hold_due(stored: StoredSchedule, now_ms: int) -> None:
 
 def _with_held(stored: StoredSchedule, first_ms: int, count: int) -> tuple[int, int]:
     """Return the first and the number of some ticks, together with those that were held before them."""
-    if (
-        stored.held_first_ms <= stored.last_tick_ms
-    ):  # None is held, or a worker of 0.7.0 has sent a job since.
+    if stored.held_first_ms <= stored.last_tick_ms:  # None is held, or a job has been sent since.
         return first_ms, count
     return stored.held_first_ms, stored.held_count + count
 

@@ -221,15 +221,13 @@ class BrokerInfo(_message.Message):
     leaders: _builtins.int
     """The number of partitions that it leads."""
     version: _builtins.str
-    """The broker's version, such as 0.3.0; empty = it has no session, or is older than that. Only in DescribeCluster."""
+    """The broker's version, such as 0.3.0; empty = it has no session. Only in DescribeCluster."""
     hosts_nothing: _builtins.bool
     """The broker is set aside, and hosts no groups or transactions, so their listings need not ask it. Only in
-    DescribeCluster, and never set by an older coordinator.
+    DescribeCluster.
     """
     on_loopback: _builtins.bool
-    """The other brokers reach it on loopback, whichever listener `address` belongs to. Only in DescribeCluster, and absent
-    from an older coordinator.
-    """
+    """The other brokers reach it on loopback, whichever listener `address` belongs to. Only in DescribeCluster."""
     boot_id: _builtins.str
     """Brokers that run on one kernel have the same one; empty = unknown. Only in DescribeCluster."""
     @_builtins.property
@@ -672,22 +670,22 @@ class NewTopic(_message.Message):
     @_builtins.property
     def mirror(self) -> Global___MirrorChange:
         """Creates the topic as a mirror, at version 1. The state must be TOPIC_MIRROR; topic_id and expected_version are
-        ignored. Requires feature level 10. An older coordinator ignores this field, so check the feature level first.
+        ignored.
         """
 
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
         """The replicas of each partition, from partition 0 on; empty = the coordinator chooses. `partitions` must be their
-        number. An older coordinator ignores this field, so check for feature level 11 first.
+        number.
         """
 
     @_builtins.property
     def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The configs as a Kafka client gave them, to be described back to it. Ignored below feature level 11."""
+        """The configs as a Kafka client gave them, to be described back to it."""
 
     @_builtins.property
     def deletion_hold(self) -> _metadata_pb2.DeletionHold:
-        """The hold that a mirror copies from its source. Ignored below feature level 17."""
+        """The hold that a mirror copies from its source."""
 
     def __init__(
         self,
@@ -1081,9 +1079,8 @@ class AlterTopicSettings(_message.Message):
 
     @_builtins.property
     def deletion_hold(self) -> _metadata_pb2.DeletionHold:
-        """Replaces the topic's hold; an empty message ends it. If absent, the hold ends when the request sets retention_ms
-        or retention_bytes or removes an override of one, unless it has mirror_version or keeps_hold. Ignored below
-        feature level 17.
+        """Replaces the topic's hold; an empty message ends it. If absent, the hold ends when the request sets retention_ms or
+        retention_bytes or removes an override of one, unless it has mirror_version or keeps_hold.
         """
 
     def __init__(
@@ -1679,9 +1676,7 @@ class FindGroupHostsResponse(_message.Message):
     """This coordinator has no quorum, so the hosts may have been replaced. Prefer another coordinator's answer."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
-        """UNSUPPORTED_FEATURE below feature level 4, or an error such as NOT_ACTIVE or NO_QUORUM if the topic has to be
-        created; absent on success.
-        """
+        """An error such as NOT_ACTIVE or NO_QUORUM if the topic has to be created; absent on success."""
 
     @_builtins.property
     def hosts(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupHost]:
@@ -1785,7 +1780,7 @@ class FindTransactionHostsResponse(_message.Message):
     """As in FindGroupHostsResponse."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
-        """As in FindGroupHostsResponse; UNSUPPORTED_FEATURE below feature level 5."""
+        """As in FindGroupHostsResponse."""
 
     @_builtins.property
     def hosts(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionHost]:
@@ -2085,7 +2080,7 @@ class ExplicitPlan(_message.Message):
     REMOVES_RATE_FIELD_NUMBER: _builtins.int
     rate_bytes: _builtins.int
     """The bytes per second at which each new replica catches up, in addition to new writes; 0 = no limit of its own.
-    Needs feature level 11. Unless 0, it also replaces the rate of a partition that is already moving to its target.
+    Unless 0, it also replaces the rate of a partition that is already moving to its target.
     """
     removes_rate: _builtins.bool
     """With a rate_bytes of 0: a partition that is already moving to its target loses its rate."""
@@ -2516,7 +2511,7 @@ class AlterSetAsideRequest(_message.Message):
 
     @_builtins.property
     def set_aside(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Brokers to set aside until they are taken back, with the other shards of their machines. From feature level 22 on."""
+        """Brokers to set aside until they are taken back, with the other shards of their machines."""
 
     def __init__(
         self,
@@ -2561,7 +2556,7 @@ class AlterSetAsideResponse(_message.Message):
 
     @_builtins.property
     def set_aside(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The request's brokers to set aside, and their machines' other shards, sorted. An older coordinator sets none aside."""
+        """The request's brokers to set aside, and their machines' other shards, sorted."""
 
     def __init__(
         self,
@@ -2792,7 +2787,7 @@ class BrokerHeartbeat(_message.Message):
 
     @_builtins.property
     def vitals(self) -> _vitals_pb2.Vitals:
-        """Absent below feature level 19, and while setting brokers aside is switched off."""
+        """Absent while setting brokers aside is switched off."""
 
     def __init__(
         self,
@@ -2914,7 +2909,7 @@ class BrokerStatus(_message.Message):
     may_shut_down: _builtins.bool
     """In response to wants_shutdown: the broker leads no partition that another broker could take over."""
     time_ms: _builtins.int
-    """The coordinator's clock, ms since 1970-01-01 UTC; 0 from an older version. The broker checks its own against it."""
+    """The coordinator's clock, ms since 1970-01-01 UTC. The broker checks its own against it."""
     set_aside: _builtins.bool
     """The broker is set aside. If its own metadata does not say so, that metadata is outdated."""
     def __init__(
@@ -3404,14 +3399,12 @@ class MirrorChange(_message.Message):
 
     @_builtins.property
     def held_retention(self) -> _metadata_pb2.HeldRetention:
-        """As in MirrorRecord. Each change replaces it. Ignored below feature level 15. From level 17 on, it also begins a
-        hold on deletion.
-        """
+        """As in MirrorRecord. Each change replaces it. It also begins a hold on deletion."""
 
     @_builtins.property
     def source_gaps(self) -> _metadata_pb2.GapHistory:
         """As in MirrorRecord. If absent, the recorded gaps are forgotten when the topic becomes a mirror or its source's
-        generation rises. The oldest gaps are dropped if there are too many. Ignored below feature level 26.
+        generation rises. The oldest gaps are dropped if there are too many.
         """
 
     def __init__(
@@ -3499,15 +3492,13 @@ class EnableTierRequest(_message.Message):
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
     choice: _metadata_pb2.BucketChoice.ValueType
-    """BUCKET_ADOPTED or BUCKET_IGNORED after a forced recovery, with an empty `url`, or BUCKET_LOST at any time. Requires
-    feature level 15. An older coordinator ignores this field, so check the feature level first.
-    """
+    """BUCKET_ADOPTED or BUCKET_IGNORED after a forced recovery, with an empty `url`, or BUCKET_LOST at any time."""
     folder_token: _builtins.str
     """With BUCKET_IGNORED and BUCKET_LOST: 16 random hexadecimal digits that name the new folder, so that a retry after
     a lost response succeeds.
     """
     backup_interval_ms: _builtins.int
-    """As in TierStoreRecord; absent = unchanged. Requires feature level 29, which an older coordinator does not check."""
+    """As in TierStoreRecord; absent = unchanged."""
     def __init__(
         self,
         *,
@@ -3775,7 +3766,7 @@ class LeaseBackupRequest(_message.Message):
     is_complete: _builtins.bool
     """With a duration of 0: the backup has been written, and its time is recorded."""
     outcome: _metadata_pb2.BackupOutcome.ValueType
-    """With a duration of 0, also without a lease: how an attempt has ended. Ignored below feature level 29."""
+    """With a duration of 0, also without a lease: how an attempt has ended."""
     def __init__(
         self,
         *,
@@ -3904,7 +3895,7 @@ class TierChange(_message.Message):
     is not lower than the pointer's. Without `uploaded`, it found nothing newer. The leader epoch increases.
     """
     forgets: _builtins.bool
-    """Empties the pointer at `start_offset`, so that the log is uploaded again. From feature level 15 on, as is the next."""
+    """Empties the pointer at `start_offset`, so that the log is uploaded again."""
     released_timestamp_ms: _builtins.int
     """With `released_offset`: as in TierRecord."""
     @_builtins.property

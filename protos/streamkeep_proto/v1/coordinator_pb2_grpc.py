@@ -308,7 +308,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AlterTopicDefaults(self, request, context):
-        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15.
+        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -386,7 +386,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AlterSetAside(self, request, context):
-        """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on.
+        """Sets brokers aside or takes them back, or switches setting them aside off or on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -408,14 +408,14 @@ class AdminServiceServicer:
 
     def AlterMirrors(self, request, context):
         """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
-        epochs. Requires feature level 10.
+        epochs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EnableTier(self, request, context):
-        """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14.
+        """Names the cluster's bucket for tiered storage, or changes its delete delay.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -436,7 +436,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def SetPredecessors(self, request, context):
-        """Records the clusters whose backups this one continues. From feature level 27 on.
+        """Records the clusters whose backups this one continues.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

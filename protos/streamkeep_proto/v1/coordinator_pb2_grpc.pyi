@@ -91,7 +91,7 @@ class AdminServiceStub:
     AlterTopicSettings: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicSettingsRequest, _coordinator_pb2.AlterTopicSettingsResponse]
     """Sets and unsets settings of topics; they apply at once."""
     AlterTopicDefaults: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicDefaultsRequest, _coordinator_pb2.AlterTopicDefaultsResponse]
-    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
+    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once."""
     ListTopics: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.ListTopicsRequest, _coordinator_pb2.ListTopicsResponse]
     """Lists topics with their partition counts and replication factors."""
     DescribeTopics: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTopicsRequest, _coordinator_pb2.DescribeTopicsResponse]
@@ -115,23 +115,23 @@ class AdminServiceStub:
     RemoveBroker: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]
     """Unregisters a broker that is fenced and has no replicas."""
     AlterSetAside: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]
-    """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
+    """Sets brokers aside or takes them back, or switches setting them aside off or on."""
     FindGroupHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]
     """Finds the brokers that host transactional ids. Creates `__transaction_state` on first use."""
     AlterMirrors: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterMirrorsRequest, _coordinator_pb2.AlterMirrorsResponse]
     """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
-    epochs. Requires feature level 10.
+    epochs.
     """
     EnableTier: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.EnableTierRequest, _coordinator_pb2.EnableTierResponse]
-    """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+    """Names the cluster's bucket for tiered storage, or changes its delete delay."""
     DescribeTier: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTierRequest, _coordinator_pb2.DescribeTierResponse]
     """Returns the cluster's bucket and the pointers of partitions."""
     LeaseBackup: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.LeaseBackupRequest, _coordinator_pb2.LeaseBackupResponse]
     """Takes, renews or ends the lease under which a backup is made."""
     SetPredecessors: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.SetPredecessorsRequest, _coordinator_pb2.SetPredecessorsResponse]
-    """Records the clusters whose backups this one continues. From feature level 27 on."""
+    """Records the clusters whose backups this one continues."""
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -149,7 +149,7 @@ class AdminServiceAsyncStub(AdminServiceStub):
     AlterTopicSettings: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicSettingsRequest, _coordinator_pb2.AlterTopicSettingsResponse]  # type: ignore[assignment]
     """Sets and unsets settings of topics; they apply at once."""
     AlterTopicDefaults: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTopicDefaultsRequest, _coordinator_pb2.AlterTopicDefaultsResponse]  # type: ignore[assignment]
-    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
+    """Sets and unsets the cluster-wide defaults of topic settings; they apply at once."""
     ListTopics: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.ListTopicsRequest, _coordinator_pb2.ListTopicsResponse]  # type: ignore[assignment]
     """Lists topics with their partition counts and replication factors."""
     DescribeTopics: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTopicsRequest, _coordinator_pb2.DescribeTopicsResponse]  # type: ignore[assignment]
@@ -173,23 +173,23 @@ class AdminServiceAsyncStub(AdminServiceStub):
     RemoveBroker: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.RemoveBrokerRequest, _coordinator_pb2.RemoveBrokerResponse]  # type: ignore[assignment]
     """Unregisters a broker that is fenced and has no replicas."""
     AlterSetAside: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterSetAsideRequest, _coordinator_pb2.AlterSetAsideResponse]  # type: ignore[assignment]
-    """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
+    """Sets brokers aside or takes them back, or switches setting them aside off or on."""
     FindGroupHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]  # type: ignore[assignment]
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]  # type: ignore[assignment]
     """Finds the brokers that host transactional ids. Creates `__transaction_state` on first use."""
     AlterMirrors: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterMirrorsRequest, _coordinator_pb2.AlterMirrorsResponse]  # type: ignore[assignment]
     """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
-    epochs. Requires feature level 10.
+    epochs.
     """
     EnableTier: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.EnableTierRequest, _coordinator_pb2.EnableTierResponse]  # type: ignore[assignment]
-    """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+    """Names the cluster's bucket for tiered storage, or changes its delete delay."""
     DescribeTier: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTierRequest, _coordinator_pb2.DescribeTierResponse]  # type: ignore[assignment]
     """Returns the cluster's bucket and the pointers of partitions."""
     LeaseBackup: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.LeaseBackupRequest, _coordinator_pb2.LeaseBackupResponse]  # type: ignore[assignment]
     """Takes, renews or ends the lease under which a backup is made."""
     SetPredecessors: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.SetPredecessorsRequest, _coordinator_pb2.SetPredecessorsResponse]  # type: ignore[assignment]
-    """Records the clusters whose backups this one continues. From feature level 27 on."""
+    """Records the clusters whose backups this one continues."""
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served to users. Only the active coordinator makes changes; the others answer NOT_ACTIVE. Any coordinator serves
@@ -234,7 +234,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _coordinator_pb2.AlterTopicDefaultsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterTopicDefaultsResponse, _abc.Awaitable[_coordinator_pb2.AlterTopicDefaultsResponse]]:
-        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once. Requires feature level 15."""
+        """Sets and unsets the cluster-wide defaults of topic settings; they apply at once."""
 
     @_abc_1.abstractmethod
     def ListTopics(
@@ -324,7 +324,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _coordinator_pb2.AlterSetAsideRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterSetAsideResponse, _abc.Awaitable[_coordinator_pb2.AlterSetAsideResponse]]:
-        """Sets brokers aside or takes them back, or switches setting them aside off or on. From feature level 19 on."""
+        """Sets brokers aside or takes them back, or switches setting them aside off or on."""
 
     @_abc_1.abstractmethod
     def FindGroupHosts(
@@ -349,7 +349,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.AlterMirrorsResponse, _abc.Awaitable[_coordinator_pb2.AlterMirrorsResponse]]:
         """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
-        epochs. Requires feature level 10.
+        epochs.
         """
 
     @_abc_1.abstractmethod
@@ -358,7 +358,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _coordinator_pb2.EnableTierRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.EnableTierResponse, _abc.Awaitable[_coordinator_pb2.EnableTierResponse]]:
-        """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+        """Names the cluster's bucket for tiered storage, or changes its delete delay."""
 
     @_abc_1.abstractmethod
     def DescribeTier(
@@ -382,7 +382,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _coordinator_pb2.SetPredecessorsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.SetPredecessorsResponse, _abc.Awaitable[_coordinator_pb2.SetPredecessorsResponse]]:
-        """Records the clusters whose backups this one continues. From feature level 27 on."""
+        """Records the clusters whose backups this one continues."""
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

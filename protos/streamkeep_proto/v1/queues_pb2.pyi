@@ -5,7 +5,7 @@ Work queues: groups whose members share the records of one topic and settle each
 
 A queue is a group of the type `queue`, and its members use MemberSession as described in groups.proto. They
 subscribe to nothing, so their assignments are empty. The group's host reads the topic and leases its records to
-them. Queues require feature level 8.
+them.
 1. The member sets JoinGroup.queue. The first join creates the queue.
 2. Once it has a member epoch, the member sends a QueueRequest with `held`, its capacity and all its unanswered
    settlements. It does so again on every new stream. The host releases leases that are missing from `held`.
@@ -58,7 +58,7 @@ class QueueDefinition(_message.Message):
     """The name of the dead-letter topic. A share group's queue has none."""
     share_group: _builtins.str
     """The Kafka share group that reads the topic through this queue; empty = none. Only brokers join such a queue, on
-    behalf of the group's consumers. Requires feature level 18.
+    behalf of the group's consumers.
     """
     def __init__(
         self,
@@ -204,7 +204,7 @@ class Settlement(_message.Message):
 
     @_builtins.property
     def release_delays_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Empty, or for each range of `released`: the delay in ms, at most a year. A host before 0.2.0 ignores it."""
+        """Empty, or for each range of `released`: the delay in ms, at most a year."""
 
     @_builtins.property
     def discarded(self) -> Global___OffsetRanges:
@@ -212,8 +212,8 @@ class Settlement(_message.Message):
 
     @_builtins.property
     def rejected(self) -> Global___OffsetRanges:
-        """Records that a share consumer has rejected. They are not delivered again, and are finished once the host has
-        stored their dead letters. Only for a share group's queue, from feature level 20 on.
+        """Records that a share consumer has rejected. They are not delivered again, and are finished once the host has stored
+        their dead letters. Only for a share group's queue.
         """
 
     @_builtins.property
@@ -222,13 +222,13 @@ class Settlement(_message.Message):
 
     @_builtins.property
     def release_due_times_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Empty, or for each range of `released`: the due time for which it waits, in ms since 1970-01-01 UTC; 0 = none.
-        A host whose clock is ahead of the member's stores this time. Hosts of 0.6.0 and earlier ignore it.
+        """Empty, or for each range of `released`: the due time for which it waits, in ms since 1970-01-01 UTC; 0 = none. A
+        host whose clock is ahead of the member's stores this time.
         """
 
     @_builtins.property
     def pause(self) -> Global___QueuePause:
-        """Asks the host to lease nothing for a while. It is ignored below the feature level of paces."""
+        """Asks the host to lease nothing for a while."""
 
     def __init__(
         self,
@@ -483,7 +483,7 @@ class AlterQueueRequest(_message.Message):
 
     @_builtins.property
     def restore(self) -> Global___RestoreQueue:
-        """Replaces the queue's state with one from another cluster. Requires feature level 11."""
+        """Replaces the queue's state with one from another cluster."""
 
     @_builtins.property
     def redefine(self) -> Global___JoinQueue:
@@ -494,12 +494,12 @@ class AlterQueueRequest(_message.Message):
     @_builtins.property
     def rewind(self) -> Global___QueueOffsets:
         """Delivers the records from these offsets on again, and keeps all unfinished records before them. Fails with
-        GROUP_NOT_EMPTY if the queue has members. Hosts of 0.6.0 and earlier refuse it.
+        GROUP_NOT_EMPTY if the queue has members.
         """
 
     @_builtins.property
     def rate(self) -> Global___QueueRate:
-        """Sets or removes the queue's rate. Requires the feature level of paces."""
+        """Sets or removes the queue's rate."""
 
     def __init__(
         self,
@@ -591,7 +591,7 @@ class CreateQueue(_message.Message):
 
     @_builtins.property
     def rate(self) -> Global___QueueRate:
-        """If present, the queue gets this rate, even if it exists. Requires the feature level of paces."""
+        """If present, the queue gets this rate, even if it exists."""
 
     def __init__(
         self,
@@ -811,7 +811,7 @@ class DescribeQueueResponse(_message.Message):
 
     @_builtins.property
     def counts(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobCount]:
-        """One for each entry of `count_at`. Hosts of 0.6.0 and earlier leave this empty."""
+        """One for each entry of `count_at`."""
 
     def __init__(
         self,
@@ -916,9 +916,7 @@ class QueueInfo(_message.Message):
     next_due_ms: _builtins.int
     """The earliest due time of a waiting record, in ms since 1970-01-01 UTC; 0 = none is waiting for its time."""
     acknowledged: _builtins.int
-    """The number of records that were acknowledged. It is absent below feature level 11, and counts from when the
-    cluster reached that level.
-    """
+    """The number of records that were acknowledged."""
     discarded: _builtins.int
     """The number of dead letters that were discarded, and of records that a reset skipped or a share group dropped,
     likewise.
@@ -930,13 +928,13 @@ class QueueInfo(_message.Message):
     dead_lettered: _builtins.int
     """The number of records that a share group has finished with a dead letter."""
     is_near_limit: _builtins.bool
-    """The queue is at least half-way to `is_at_limit`. Hosts of 0.5.0 and earlier leave this unset."""
+    """The queue is at least half-way to `is_at_limit`."""
     active: _builtins.int
-    """The number of records that are leased, due or unread, as in the metric `streamkeep_queue_active_jobs`. It is
-    absent instead of 0 while the host may not know every record, and from hosts of 0.5.0 and earlier.
+    """The number of records that are leased, due or unread, as in the metric `streamkeep_queue_active_jobs`. It is absent
+    instead of 0 while the host may not know every record.
     """
     overdue: _builtins.int
-    """The part of `waiting` whose due time, delay or backoff has passed. Absent from hosts of 0.6.0 and earlier."""
+    """The part of `waiting` whose due time, delay or backoff has passed."""
     overdue_ms: _builtins.int
     """How long ago the earliest of those times was, in ms. After a change of host, it may be too low."""
     awaiting_bucket: _builtins.int
@@ -945,12 +943,11 @@ class QueueInfo(_message.Message):
     """`backlog` may include offsets that an earlier failover or restore has skipped."""
     letters_start_offset: _builtins.int
     """The offset in the dead-letter topic below which the queue has finished its dead letters. Absent if the queue has
-    not seen that topic, and from hosts of 0.6.0 and earlier.
+    not seen that topic.
     """
     stalled_ms: _builtins.int
     """For how long jobs have been ready while no member took one or reported an outcome, in ms; 0 = under 10 s. Time
-    under a pause or a limiting rate, in a mirror or on another host does not count. Absent from hosts of 0.7.0 and
-    earlier.
+    under a pause or a limiting rate, in a mirror or on another host does not count.
     """
     is_stall_estimate: _builtins.bool
     """`stalled_ms` may be too high, because the host is still fetching unread records to see whether they are due."""
@@ -976,12 +973,12 @@ class QueueInfo(_message.Message):
 
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueuePartitionInfo]:
-        """The topic's partitions, in ascending order. Hosts before feature level 18 may leave this empty."""
+        """The topic's partitions, in ascending order."""
 
     @_builtins.property
     def outcomes(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """The number of records with each outcome, such as `acknowledged`, `retried` or `dead`, since this broker began
-        hosting the queue. Hosts before feature level 20 may leave this empty.
+        hosting the queue.
         """
 
     @_builtins.property
@@ -1117,7 +1114,7 @@ class QueuePartitionInfo(_message.Message):
     lag: _builtins.int
     """The number of unfinished records: backlog, leased, waiting and blocked. Absent while the end is unknown."""
     read_offset: _builtins.int
-    """The offset of the first record that the queue has not read. Absent from hosts of 0.5.0 and earlier."""
+    """The offset of the first record that the queue has not read."""
     def __init__(
         self,
         *,
@@ -1310,7 +1307,7 @@ class QueueChange(_message.Message):
     @_builtins.property
     def states(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The number of its holder; 0 = waiting; -1 = finished; -2 = finished, but the next record with its key is unknown;
-        from feature level 20 on, -3 = rejected and -4 = exhausted, until its dead letter is stored.
+        -3 = rejected and -4 = exhausted, until its dead letter is stored.
         """
 
     @_builtins.property
@@ -1331,9 +1328,7 @@ class QueueChange(_message.Message):
 
     @_builtins.property
     def crashes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """This field and the following ones require feature level 11. The three columns are either all empty or all
-        complete. For each row: as in Lease.
-        """
+        """The three columns are either all empty or all complete. For each row: as in Lease."""
 
     @_builtins.property
     def suspicions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -1345,11 +1340,11 @@ class QueueChange(_message.Message):
 
     @_builtins.property
     def spans(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueSpan]:
-        """The spans that have changed. Requires the feature level of schedules."""
+        """The spans that have changed."""
 
     @_builtins.property
     def pace(self) -> Global___QueuePace:
-        """Absent unless the queue has a rate or a recent pause. Requires the feature level of paces."""
+        """Absent unless the queue has a rate or a recent pause."""
 
     def __init__(
         self,

@@ -5,7 +5,7 @@ Work queues: groups whose members share the records of one topic and settle each
 
 A queue is a group of the type `queue`, and its members use MemberSession as described in groups.proto. They
 subscribe to nothing, so their assignments are empty. The group's host reads the topic and leases its records to
-them. Queues require feature level 8.
+them.
 1. The member sets JoinGroup.queue. The first join creates the queue.
 2. Once it has a member epoch, the member sends a QueueRequest with `held`, its capacity and all its unanswered
    settlements. It does so again on every new stream. The host releases leases that are missing from `held`.

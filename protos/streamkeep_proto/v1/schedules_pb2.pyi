@@ -86,8 +86,8 @@ class Timetable(_message.Message):
 
     @_builtins.property
     def versions(self) -> _containers.MessageMap[_builtins.str, Global___DeclaredNames]:
-        """What the workers declare, by their client id in the queue `NAME.schedules`. Workers of 0.7.0 keep the entries of
-        others, but add none, so a member without an entry may declare anything.
+        """What the workers declare, by their client id in the queue `NAME.schedules`. A member without an entry may
+        declare anything.
         """
 
     def __init__(

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Quota
-from streamkeep.errors import InvalidRequestError, UnknownUserError, UnsupportedFeatureError, UserExistsError
+from streamkeep.errors import InvalidRequestError, UnknownUserError, UserExistsError
 from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.image import ClusterImage, SnapshotBuilder, apply, to_records
 from streamkeep_common.image.access import acl_to_record
@@ -115,9 +115,7 @@ def test_a_weak_verifier_or_reserved_name_is_refused(wrong):
 
 
 @pytest.mark.parametrize(("decide", "change"), CHANGES)
-def test_a_change_needs_the_level_can_be_repeated_and_survives_a_snapshot(decide, change):
-    with pytest.raises(UnsupportedFeatureError, match="cluster upgrade"):
-        decide(ClusterImage(feature_level=5), change)
+def test_a_change_can_be_repeated_and_survives_a_snapshot(decide, change):
     image, _ = apply(EMPTY, decide(EMPTY, change).records, 1)
     assert decide(image, change).records == ()
     builder = SnapshotBuilder()

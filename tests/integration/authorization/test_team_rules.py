@@ -1,14 +1,14 @@
-"""The rules of feature level 17: those for groups of users, and for the config operations."""
+"""The rules for groups of users, and for the config operations."""
 
 import random
 
 import pytest
 
 from streamkeep import Acl, Admin
-from streamkeep.errors import AuthorizationFailedError, InvalidRequestError, UnsupportedFeatureError
+from streamkeep.errors import AuthorizationFailedError, InvalidRequestError
 from streamkeep_common import methods
 from streamkeep_common.authorization.authorizer import may_overlap
-from streamkeep_common.image import ClusterImage, apply
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.image.access import acl_to_record
 from streamkeep_common.settings.security import SecuritySettings
 from streamkeep_coordinator.metadata.access import alter_acls, alter_quota
@@ -23,7 +23,7 @@ RULES = [
     Acl("User:a", "alter-configs", "cluster"),
     Acl("User:a", "describe-configs", "group", "g"),
 ]
-LEVEL_17 = ClusterImage(feature_level=17)
+EMPTY = ClusterImage(feature_level=29)
 
 
 def adding(acl):
@@ -58,27 +58,17 @@ def test_rules_that_match_the_same_request_overlap():
         assert all(may_overlap(one, other) for one in matching for other in matching)
 
 
-@pytest.mark.parametrize("acl", RULES, ids=str)
-def test_a_new_kind_of_rule_waits_for_its_level_and_only_the_first_warns(acl):
-    with pytest.raises(UnsupportedFeatureError, match="level 17"):
-        alter_acls(ClusterImage(feature_level=16), adding(acl))
-    first = alter_acls(LEVEL_17, adding(acl))
-    assert "registries, consoles, mirror links and backup jobs" in first.answer.warnings[0]
-    image, _ = apply(LEVEL_17, first.records, 1)
-    assert not any(alter_acls(image, adding(each)).answer.warnings for each in RULES)
-
-
 @pytest.mark.parametrize(
     ("principal", "complaint"), [("group:a", "mean 'Group:a'"), ("Group:*", "wildcard"), ("Group:", "1 to")]
 )
 def test_a_malformed_group_is_refused(principal, complaint):
     with pytest.raises(InvalidRequestError, match=complaint):
-        alter_acls(LEVEL_17, adding(RULES[0]._replace(principal=principal)))
+        alter_acls(EMPTY, adding(RULES[0]._replace(principal=principal)))
 
 
 def test_a_quota_cannot_name_a_group():
     with pytest.raises(InvalidRequestError, match="cannot name the group"):
-        alter_quota(LEVEL_17, AlterQuotaRequest(quota={"principal": "Group:a", "connections": 1}))
+        alter_quota(EMPTY, AlterQuotaRequest(quota={"principal": "Group:a", "connections": 1}))
 
 
 @pytest.mark.parametrize(
@@ -99,7 +89,7 @@ def test_a_principal_that_nobody_can_have_causes_a_warning(principal, settings, 
 
 
 @simulated()
-async def test_no_rule_is_hidden_from_an_older_client_and_checks_count_groups(world):
+async def test_all_rules_are_listed_and_checks_count_groups(world):
     await world.admin.add_acls(RULES)
     listed = await world.call("admin", methods.LIST_ACLS, COORDINATOR)
     assert list(listed.acls) == [acl_to_record(each) for each in RULES]
