@@ -16,6 +16,7 @@ from streamkeep_common.seams.network import (
     ClientStream,
     Network,
     RpcError,
+    Status,
     StreamMethod,
     UnaryHandler,
     UnaryMethod,
@@ -80,7 +81,8 @@ class Peers:
             self._unreached.add(broker_id)
             raise TimedOutError(f"broker {broker_id} did not respond in time") from None
         except RpcError as error:
-            self._unreached.add(broker_id)
+            if error.status is not Status.UNIMPLEMENTED:  # An older broker has answered, so the link is good.
+                self._unreached.add(broker_id)
             raise from_rpc(error) from None
         finally:
             self._waiting.pop(timeout, None)
