@@ -43,13 +43,6 @@ _PROGRESS_INTERVAL_S = 0.1
     "decimal(P,S) or list<TYPE>. Applies to every topic in the query.",
 )
 @click.option(
-    "--types",
-    type=click.Choice(["full", "basic"]),
-    default="full",
-    show_default=True,
-    help="With basic, a field that is not declared is a number, a boolean or text, as the record has it.",
-)
-@click.option(
     "--on-error",
     type=click.Choice(["fail", "null"]),
     default="fail",
@@ -160,7 +153,7 @@ def _memory_bytes(text: str) -> int:
 
 
 def _table_options(
-    since: str | None, until: str | None, columns: tuple[str, ...], types: str, on_error: str
+    since: str | None, until: str | None, columns: tuple[str, ...], on_error: str
 ) -> dict[str, Any]:
     since_ms, until_ms = _time_ms(since, "--since"), _time_ms(until, "--until")
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
@@ -172,7 +165,7 @@ def _table_options(
         declared = parse_declarations(",".join(columns))
         Sample(declared)
     policy = "raise" if on_error == "fail" else on_error
-    return {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy, "types": types}
+    return {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy}
 
 
 def _time_ms(text: str | None, option: str) -> int | None:

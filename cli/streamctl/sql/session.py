@@ -599,7 +599,7 @@ def _started(chunks: Iterator[Sequence[Row]]) -> Iterator[Sequence[Row]]:
 
 def _table_options(given: dict[str, Any]) -> dict[str, Any]:
     options = {"types": "full"} | given
-    if options["types"] == "full" and (for_keys := getattr(given.get("value_serializer"), "for_keys", None)):
+    if for_keys := getattr(given.get("value_serializer"), "for_keys", None):
         options.setdefault("key_serializer", for_keys())
     return options
 
