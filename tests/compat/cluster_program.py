@@ -56,7 +56,7 @@ async def produce(bootstrap):
                     await (await producer.send(topic, value, key=b"%d" % number, partition=number % 3))
 
 
-async def read(bootstrap):
+async def read(bootstrap, groups=GROUPS):
     async with Admin(bootstrap) as admin:
         topics = await user_topics(admin)
         await admin.wait_until_in_sync(*topics)
@@ -71,10 +71,10 @@ async def read(bootstrap):
             "acls": [],
         }
         if HAS_GROUPS:
-            groups = (await admin.list_group_offsets(GROUPS)).values_or_raise()
+            by_group = (await admin.list_group_offsets(groups)).values_or_raise()
             found["offsets"] = sorted(
                 [group, *place, committed.offset]
-                for group, offsets in groups.items()
+                for group, offsets in by_group.items()
                 for place, committed in offsets.items()
             )
             found["users"] = await admin.list_users()

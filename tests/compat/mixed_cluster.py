@@ -6,6 +6,7 @@ import os
 import sys
 from pathlib import Path
 
+from streamkeep_common.tasks import cancel_and_wait
 from tests.support.processes.server_process import ServerProcess
 from tests.support.release import PACKAGES, unpack_packages
 
@@ -48,6 +49,7 @@ class MixedCluster:
 
     def __init__(self, folder, *, stored_addresses=(), coordinator_flags=None):
         self.folder = folder
+        self._starting = {}
         routes = folder / "routes.json"
         program = ["-m", "streamkeep_coordinator"]
         if stored_addresses:
@@ -61,13 +63,13 @@ class MixedCluster:
         for each in self.coordinators:
             each.flags["initial-members"] = ",".join(f"{n}@{at}" for n, at in enumerate(addresses, start=1))
         self.bootstrap = ",".join(addresses)
-        self.brokers = [self.new_broker(number) for number in (1, 2, 3)]
+        self.brokers = [self._broker(number) for number in (1, 2, 3)]
 
     @property
     def servers(self):
         return [*self.coordinators, *self.brokers]
 
-    def new_broker(self, number):
+    def _broker(self, number):
         flags = {"coordinators": self.bootstrap}
         return self._server(["-m", "streamkeep_broker"], "broker", number, "data-dirs", flags)
 
@@ -79,7 +81,11 @@ class MixedCluster:
             for server in servers:
                 group.create_task(server.start())
 
+    def start_in_background(self, server):
+        self._starting[server] = asyncio.create_task(self.start([server]))
+
     async def kill(self, servers):
+        await cancel_and_wait(*(self._starting.pop(each, None) for each in servers))
         await asyncio.gather(*(each.kill() for each in servers if each.is_running()))
 
     def who_logged(self, words):

@@ -78,7 +78,7 @@ async def test_a_rolling_upgrade_is_refused_and_the_old_release_still_opens_ever
         new_broker, *old_brokers = cluster.brokers
         await cluster.kill([*new_coordinators, new_broker])
         await cluster.start(new_coordinators)
-        starting = asyncio.create_task(cluster.start([new_broker]))
+        cluster.start_in_background(new_broker)  # It is never ready, because it cannot register.
         await until(lambda: cluster.who_logged("coordinator 3 runs an older release"))
         await until(lambda: UPGRADE_STEP in old_coordinator.log_path.read_text())
         await old_coordinator.kill()  # The brokers alone must hold the upgrade back too.
@@ -88,8 +88,6 @@ async def test_a_rolling_upgrade_is_refused_and_the_old_release_still_opens_ever
                 await admin.create_topic("new")
         assert all(each.is_running() for each in old_brokers)
 
-        starting.cancel()
-        await asyncio.gather(starting, return_exceptions=True)
         await cluster.kill([*new_coordinators, new_broker])
         await cluster.kill(old_brokers)
         await cluster.start(cluster.servers, release)
@@ -102,7 +100,7 @@ async def test_todays_client_raises_the_level_of_a_cluster_that_runs_the_last_re
     cluster = MixedCluster(tmp_path)
     address = cluster.coordinators[0].address
     async with cluster, Admin(address) as admin:
-        await cluster.start(cluster.coordinators[:1], Release("0.8.0", tmp_path))
+        await cluster.start([cluster.coordinators[0], *cluster.brokers], Release("0.8.0", tmp_path))
         with pytest.raises(UnsupportedFeatureError, match=STEP):
             await admin.list_users()
         await streamctl_says(f"from 26 to {MIN_FEATURE_LEVEL}", "--bootstrap", address, "cluster", "upgrade")

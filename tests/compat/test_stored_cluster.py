@@ -57,7 +57,7 @@ def todays_servers(folder, told):
 async def check_contents(cluster, told):
     before = told["contents"]
     records = {NEW_NAMES.get(topic, topic): each for topic, each in before["records"].items()}
-    found = await cluster_program.read(cluster.bootstrap)
+    found = await cluster_program.read(cluster.bootstrap, {group for group, *_ in before["offsets"]})
     assert found == before | {"level": MIN_FEATURE_LEVEL, "records": records}
 
 

@@ -291,8 +291,9 @@ class Coordinators:
             hint = f". {_WRONG_PORT}" if any(each.endswith(":9092") for each in failures) else ""
             return UnavailableError(f"no coordinator answers at {self._describe_unreachable(failures)}{hint}")
         tried = ", ".join(failures or self._addresses.known)
+        answers_first = sorted(failures.values(), key=lambda error: bool(_no_listener(error)))
         for kind in (*_LATER, *_ELSEWHERE):
-            of_kind = (error for error in failures.values() if isinstance(error, kind))
+            of_kind = (error for error in answers_first if isinstance(error, kind))
             chosen = next((error for error in of_kind if _SILENT not in error.message), None)
             if isinstance(chosen, NotActiveError):
                 return _none_active(failures)

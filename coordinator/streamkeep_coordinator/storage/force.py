@@ -110,7 +110,7 @@ def recover_by_force(
         planned = _plan(identity, found, known.quorum, address, after_epoch)
         upgrade: list[MetadataRecord] = []
         if is_outdated(known.feature_level):
-            image = _replayed(found)
+            image = _replayed(storage.examine())  # A snapshot's chunks can be iterated only once.
             upgrade = list(upgrade_records(image))
             planned = replace(
                 planned,
