@@ -25,7 +25,7 @@ _LEVEL_BY_VERBOSITY = (logging.WARNING, logging.INFO, logging.DEBUG, logging.DEB
 
 
 class Command(BaseCommand):
-    help = "Run the tasks of some queues, until SIGTERM or Ctrl-C. Running tasks then have 25 s to finish."
+    help = "Run the tasks of some queues, until SIGTERM or Ctrl-C. Running tasks then finish."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
