@@ -49,6 +49,7 @@ class LogDirsService:
                 _replica(
                     log,
                     self._logs.cleaner.backlog_bytes(log),
+                    now_ms=self._logs.now_ms(),
                     is_corrupt=log in corrupt,
                     is_unreadable=log in self._unreadable,
                 )
@@ -62,8 +63,18 @@ class LogDirsService:
         )
 
 
+def _retained_since_ms(log: PartitionLog, now_ms: int) -> int:
+    """Return 0 unless arrival counts and the oldest segment is on disk. Its times are read only once."""
+    if not (log.settings.records_wait and log.settings.deletes) or log.start_offset < log.log_start_offset:
+        return 0
+    try:
+        return max(0, log.retained_since_ms(0, now_ms)) if log.size_bytes else 0
+    except OSError:  # A failing disk must still be described. Retention's own check reports the error.
+        return 0
+
+
 def _replica(
-    log: PartitionLog, backlog_bytes: int, *, is_corrupt: bool, is_unreadable: bool
+    log: PartitionLog, backlog_bytes: int, *, now_ms: int, is_corrupt: bool, is_unreadable: bool
 ) -> LogDirReplica:
     return LogDirReplica(
         topic=log.topic,
@@ -78,6 +89,7 @@ def _replica(
         compacted_end=log.compacted.compacted_end,
         compaction_backlog_bytes=backlog_bytes,
         last_stable_offset=log.last_stable_offset,
+        retained_since_ms=_retained_since_ms(log, now_ms),
         markers_end=log.transactions.markers_end,
         damage=str(log.defects[0]) if log.defects else "",
         is_corrupt=is_corrupt,

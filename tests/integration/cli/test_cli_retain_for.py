@@ -21,7 +21,7 @@ def cluster():
 
 @pytest.fixture
 def topic(cluster):
-    topic = cluster.topic(partitions=1, settings={"retain_for": "billing"})
+    topic = cluster.topic(partitions=1, settings={"retention_ms": "7d", "retain_for": "billing"})
     with blocking.Admin(cluster.bootstrap) as admin, blocking.Producer(cluster.bootstrap) as producer:
         producer.send_many(topic, [b""] * 9, timestamps_ms=1_600_000_000_000).result()
         admin.alter_group_offsets("billing", {(topic, 0): 2}).values_or_raise()

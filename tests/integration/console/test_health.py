@@ -168,7 +168,9 @@ def test_a_reset_leaves_as_many_records_to_read_as_its_preview_says(cluster, for
 
 def test_a_reader_near_a_loss_gets_a_command_that_works_as_printed(cluster, tmp_path):
     file, name = tmp_path / "topics.toml", "<b>it's</b>"
-    file.write_text('[topics.orders]\npartitions = 1\nsettings = {retain_for = ["typo", "other"]}')
+    file.write_text(
+        '[topics.orders]\npartitions = 1\nsettings = {retention_ms = "7d", retain_for = ["typo", "other"]}'
+    )
     assert streamctl(cluster, "topic", "apply", str(file)).exit_code == 0
     with blocking.Admin(cluster.bootstrap) as admin, blocking.Producer(cluster.bootstrap) as producer:
         producer.send_many("orders", [b""] * 9, timestamps_ms=1_600_000_000_000).result()

@@ -11,7 +11,7 @@ import pytest
 
 from streamctl.reports.health import ClusterState, problems
 from streamkeep import Admin, Consumer, Producer, QueueConsumer
-from streamkeep.admin.settings import overrides_in
+from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep.backup import (
     Archive,
     BackupError,
@@ -312,6 +312,23 @@ async def test_restored_records_stay_until_their_retention_is_applied_and_health
     assert not await health_notices(east)
     with pytest.raises(BackupError, match="no restore has suspended"):
         await apply_retention(east.client, ["again"])
+
+
+@pytest.mark.parametrize(("settings", "source"), [({}, "default"), ({"retention_ms": "7d"}, "topic")])
+def test_a_restore_leaves_the_retention_unset_exactly_if_it_was(settings, source):
+    @with_a_bucket
+    async def story(world):
+        east = world.east
+        await east.admin.create_topic("t", partitions=1, settings={"tier": "on", **settings})
+        await east.write("t", [b"a"])
+        await world.back_up()
+        await world.restore(east, topics=["t"], rename_to="again")
+        assert (await east.admin.describe_topic("again")).deletion_hold.cause
+        await apply_retention(east.client)
+        retention = (await east.admin.describe_topic_settings("again"))["retention_ms"]
+        assert (retention.value, source_name(retention)) == ("604800000", source)
+
+    story()
 
 
 @with_a_bucket

@@ -128,6 +128,15 @@ async def test_text_names_ten_readers_and_counts_the_rest_and_json_lists_all(sta
 
 
 @staged()
+async def test_a_backfill_is_neither_near_a_loss_nor_kept_beyond_retention(stage):
+    await commit(stage, {"g": 0}, "in")
+    async with Producer(stage.client) as producer:
+        await producer.send_and_wait("in", b"", timestamp_ms=stage.client.clock.now_ms() - 9_000 * HOUR_MS)
+    assert not await notices(stage)
+    assert "retained_for" not in topic_fields(await describe_topic(operator(stage), "in"))
+
+
+@staged()
 async def test_readers_that_have_been_overtaken_are_reported_until_they_go_on(stage):
     await write(stage, [1] * 10)
     await commit(stage, {"g": 2, "ahead": 6})
@@ -191,13 +200,14 @@ async def test_the_metric_gives_the_used_share_of_the_retention_until_the_group_
 @pytest.mark.parametrize(
     ("settings", "warnings"),
     [
-        ({}, 1),
-        ({"cleanup_policy": "compact,delete"}, 1),
+        ({}, 0),
+        ({"retention_ms": "7d"}, 1),
+        ({"retention_ms": "7d", "cleanup_policy": "compact,delete"}, 1),
         ({"retention_ms": "30d"}, 0),
         ({"retention_ms": -1}, 0),
-        ({"retain_for": "g"}, 0),
-        ({"timestamp_type": "append"}, 0),
-        ({"cleanup_policy": "compact"}, 0),
+        ({"retention_ms": "7d", "retain_for": "g"}, 0),
+        ({"retention_ms": "7d", "timestamp_type": "append"}, 0),
+        ({"retention_ms": "7d", "cleanup_policy": "compact"}, 0),
     ],
 )
 def test_a_producer_warns_once_of_records_that_are_beyond_retention(caplog, settings, warnings):

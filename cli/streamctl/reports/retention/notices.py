@@ -132,7 +132,9 @@ def _loss(reader: Reader) -> str:
             f"has lost {counted(reader.expired, 'record')} of topic {topic}, deleted before it finished them"
         )
     if reader.may_have_missed_tombstones():
-        return f"may have lost deletions of topic {topic}, whose tombstones were removed before it read them"
+        return (
+            f"may have missed deletions of topic {topic}, whose tombstones were removed before it read them"
+        )
     return ""
 
 

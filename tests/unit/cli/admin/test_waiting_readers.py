@@ -78,7 +78,7 @@ async def test_a_leader_that_cannot_wait_brings_the_warning_back(directory):
         ({"log_start_offset": 5}, "has lost up to 3 records of topic t"),
         ({"log_start_offset": 5, "given_up_time_ms": NOW_MS}, "a filling disk has ended the waiting"),
         ({"given_up_time_ms": NOW_MS - 2 * DAY_MS}, "may have lost unread records 2 d ago"),
-        ({"tombstones_dropped_end": 3}, "may have lost deletions"),
+        ({"tombstones_dropped_end": 3}, "may have missed deletions"),
     ],
 )
 async def test_a_loss_is_a_warning(replica, words):
