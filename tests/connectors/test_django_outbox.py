@@ -55,9 +55,9 @@ class DatabaseProject(Project):
         for alias in self.settings["DATABASES"]:
             self.manage("migrate", f"--database={alias}")
 
-    def finish(self):
+    def finish(self, *flags):
         """Run a worker, and return the first argument of each task that has run."""
-        self.work()
+        self.work(*flags)
         return sorted(each[4][0] for each in self.take_events("task_finished"))
 
 
@@ -134,6 +134,21 @@ def test_a_worker_that_may_not_write_says_so_at_its_start(tmp_path):
         admin.add_acls([denial, *(Acl("User:shop", "all", each, "*") for each in ("topic", "group"))])
         assert f"may not write to {denial.name}," in project.work("--queue=default", "--queue=mail", status=1)
         project.work()
+
+
+@pytest.mark.parametrize("flag", ["--concurrency=1", "--processes=1"])
+def test_cancelled_tasks_use_up_no_rate(project, flag):
+    project.settings["INSTALLED_APPS"] = WITH_RESULTS
+    project.migrate()
+    with Admin(project.cluster.bootstrap) as admin:
+        admin.create_queue(name := f"{project.prefix}default", name, rate="1/h")
+    project.run("""
+cancelled = [echo.enqueue("cancelled") for _ in range(5)]
+drain()
+assert all(echo.get_backend().cancel(each.id) for each in cancelled)
+echo.enqueue("wanted")
+""")
+    assert project.finish(flag) == ["wanted"]
 
 
 def test_a_transaction_that_reads_and_then_writes_does_not_collide_with_the_sender_in_sqlite(project):

@@ -60,8 +60,10 @@ class Reject(Exception):  # noqa: N818 - an instruction, not an error
         super().__init__(reason)
 
 
-Verdict = Literal["acknowledged", "released"] | Retry | Postpone | Reject
-"""The outcome that the application requests for a job."""
+Verdict = Literal["acknowledged", "skipped", "released"] | Retry | Postpone | Reject
+"""The outcome that the application requests for a job. "skipped" acknowledges a job that needed no work, and
+so uses up none of the queue's rate.
+"""
 
 
 def statuses_after(verdict: Verdict) -> tuple[Status, ...]:
@@ -70,6 +72,8 @@ def statuses_after(verdict: Verdict) -> tuple[Status, ...]:
         return "retried", "dying", "dead"
     if isinstance(verdict, Postpone):
         return ("postponed",)
+    if verdict == "skipped":
+        return ("acknowledged",)
     return ("dying", "dead") if isinstance(verdict, Reject) else (verdict,)
 
 

@@ -30,6 +30,7 @@ class Settlements:
         delay and due time.
         """
         self._pause: QueuePause | None = None
+        self._skipped = 0
         self._is_forced = False
 
     @property
@@ -61,6 +62,10 @@ class Settlements:
     ) -> None:
         self._open[outcome, partition, delay_ms, due_ms].append(offset)
 
+    def count_skipped(self) -> None:
+        """Note that the job which is acknowledged next has needed no work."""
+        self._skipped += 1
+
     def add_pause(self, partition: int, offset: int, duration_ms: int, reason: str) -> None:
         """Ask for a pause on behalf of a job that has just been postponed. The longest pause is sent."""
         pause = self._pause = self._pause or QueuePause()
@@ -85,6 +90,8 @@ class Settlements:
             taken.append(_settlement(self._last_sent, self._open))
             if any(delay_ms for _, _, delay_ms, _ in self._open):
                 taken[-1].time_ms = time_ms
+            if self._skipped:
+                taken[-1].skipped, self._skipped = self._skipped, 0
             if self._pause is not None:
                 taken[-1].pause.CopyFrom(self._pause)
                 self._pause = None

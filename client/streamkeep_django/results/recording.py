@@ -21,6 +21,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from streamkeep._topics.task_calls import Call
+from streamkeep.blocking import Job
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import AnyJob, Postpone, Reject
 from streamkeep_common.client_log import get_logger
@@ -37,12 +38,13 @@ _OUTAGES = (InterfaceError, InternalError, OperationalError, ProgrammingError)
 _logger = get_logger("streamkeep.django")
 
 
-def run_recorded(job: AnyJob, started: TaskResult, run: Callable[[TaskResult], object]) -> object:
+def run_recorded(job: Job, started: TaskResult, run: Callable[[TaskResult], object]) -> object:
     """Run an attempt and store its outcome. A task that has succeeded or was cancelled is skipped."""
     row = _start(job, started)
     if row.status != TaskResultStatus.RUNNING:
         reason = "was cancelled" if row.is_cancelled else "has already succeeded"
         _logger.info("skipping the task %s with the id %s, which %s", row.task, row.id, reason)
+        job._settle("skipped")
         return None
     try:
         value = run(store.result_of(row, started.task))

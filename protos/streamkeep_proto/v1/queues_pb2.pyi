@@ -176,11 +176,16 @@ class Settlement(_message.Message):
     RELEASE_DUE_TIMES_MS_FIELD_NUMBER: _builtins.int
     TIME_MS_FIELD_NUMBER: _builtins.int
     PAUSE_FIELD_NUMBER: _builtins.int
+    SKIPPED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     time_ms: _builtins.int
     """The member's clock when it made a settlement with delays, in ms since 1970-01-01 UTC; 0 = unknown. It tells a
     host whose clock has jumped whether that was a fault or a correction.
+    """
+    skipped: _builtins.int
+    """How many records of `acknowledged` needed no work, such as cancelled tasks. Their share of the queue's rate is
+    given back. A host of 0.8.0 ignores it.
     """
     @_builtins.property
     def acknowledged(self) -> Global___OffsetRanges:
@@ -246,10 +251,11 @@ class Settlement(_message.Message):
         release_due_times_ms: _abc.Iterable[_builtins.int] | None = ...,
         time_ms: _builtins.int = ...,
         pause: Global___QueuePause | None = ...,
+        skipped: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "pause", b"pause", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried", "skipped", b"skipped", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

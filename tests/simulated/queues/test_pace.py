@@ -69,6 +69,24 @@ def test_workers_retries_and_partitions_share_the_rate(order):
 
 
 @pytest.mark.parametrize("order", [None, "key"])
+def test_skipped_jobs_use_none_of_the_rate_and_save_none_up(order):
+    async def story(world):
+        calls = Calls(world)
+
+        async def handle(job):
+            await (calls.handle(job) if job.offset % 10 == 0 else job._settle("skipped"))
+
+        await world.admin.create_queue("q", "t", order=order, rate="1/s")
+        await world.send(numbered(200), keys=numbered(200))
+        for name in "ab":
+            world.spawn_worker(name, handle, concurrency=3, order=order)
+        await calls.reach(20)
+        assert largest_burst(calls.times_s, 1) < 2 and calls.per_s > 0.7
+
+    on_cluster(story, partitions=1)
+
+
+@pytest.mark.parametrize("order", [None, "key"])
 @pytest.mark.parametrize("form", ["ms", "iso"])
 def test_jobs_that_are_not_due_use_none_of_the_rate_and_obey_it_later(order, form):
     async def story(world):

@@ -510,7 +510,10 @@ class Dispatcher:
         self.state.set_holder(member_id, holder._replace(settled=settlement.number))
 
         # These records are finished. The member has already stored the letters of the dead ones.
+        before = self.state.header.acknowledged
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
+        if settlement.skipped:
+            self.pace.give_back(min(settlement.skipped, self.state.header.acknowledged - before))
         for each in self.held(member_id, unpack_ranges(settlement.dead)):
             self.state.header.letters += self._finish([each], "dead")
         if settlement.HasField("discarded"):

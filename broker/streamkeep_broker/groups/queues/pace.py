@@ -54,6 +54,11 @@ class Pace:
         self._store(rate=QueueRate(jobs=rate.jobs, period_ms=rate.period_ms) if rate.jobs else None)
         self._limiting_until_ms = 0
 
+    def give_back(self, count: int) -> None:
+        """Take back the charge for jobs that needed no work. Time that has already passed is not saved up."""
+        if count and (pace := self._stored).rate.jobs:
+            self._store(used_until_us=max(0, pace.used_until_us - self._cost_us(count)))
+
     def pause(self, request: QueuePause, now_ms: int) -> None:
         """Lease nothing for the requested time, unless the queue is already paused for longer."""
         old, until_ms = self._stored, now_ms + request.duration_ms
