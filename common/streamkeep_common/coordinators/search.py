@@ -26,6 +26,7 @@ from streamkeep_common.errors import (
     TimedOutError,
     UnavailableError,
 )
+from streamkeep_common.minimum_level import UPGRADE_STEP
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.failures import NO_LOOKUP
@@ -199,7 +200,8 @@ class Search(Generic[T]):
                 self._addresses.failed(attempt.address)
                 # Do not overwrite an earlier error that says more than a timeout does.
                 earlier = self.failures.get(attempt.address, _NOTHING)
-                if isinstance(earlier, _GONE) and NO_LOOKUP not in earlier.message:
+                is_telling = NO_LOOKUP in earlier.message or UPGRADE_STEP in earlier.message
+                if isinstance(earlier, _GONE) and not is_telling:
                     silence = TimedOutError(f"the coordinator at {attempt.address} is not responding")
                     self._note(attempt.address, silence)
         return any(not attempt.is_late for attempt in self._attempts)

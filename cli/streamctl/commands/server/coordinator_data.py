@@ -216,6 +216,6 @@ def _findings(planned: ForcedRecovery) -> list[Finding]:
         kinds.DELETION_HELD(),
         *([kinds.ENTRIES_COMMITTED(entries=planned.uncommitted)] if planned.uncommitted else []),
         *([kinds.LEVEL_RAISED(level=MIN_FEATURE_LEVEL)] if planned.raises_feature_level else []),
-        *(kinds.TOPIC_RENAMED(item=old, new_name=new) for old, new in planned.renamed_topics.items()),
+        *(kinds.NAME_RESERVED(item=old, new_name=new) for old, new in planned.renamed_topics.items()),
         *bucket_findings(planned.store),
     ]

@@ -45,8 +45,8 @@ LEVEL_RAISED: Final = Kind(
     "Servers of a release before 0.8.0 cannot join the cluster afterwards: stop all servers, and start them "
     "on this release.",
 )
-TOPIC_RENAMED: Final = Kind(
-    "topic-renamed",
+NAME_RESERVED: Final = Kind(
+    "topic-name-reserved",
     Severity.WARNING,
     "The name of topic {item} is now reserved, so the recovery renames it to {new_name}.",
 )
