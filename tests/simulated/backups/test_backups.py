@@ -390,7 +390,7 @@ async def test_topics_that_never_had_a_record_are_replaced_and_an_emptied_one_is
     for topic in counts:
         old, new = [await each.admin.describe_topic(topic) for each in (east, west)]
         assert await west.values(topic) == [[b"a"], []] and new.mirror.origin_id == old.topic_id
-        assert overrides_in(new).keys() == {"segment_bytes", "retention_ms", "retention_bytes"}
+        assert overrides_in(new).keys() == {"segment_bytes", "retention_bytes"}
     assert (await west.admin.describe_topic("same")).topic_id == same.topic_id
 
 
