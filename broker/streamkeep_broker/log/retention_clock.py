@@ -73,7 +73,11 @@ class RetentionClock:
         """
         uptime_s = self._clock.monotonic() - self._started_at_s
         is_trusted = uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000)
-        return self.now_ms() if is_trusted else self.note().trusted_ms
+        return self.now_ms() if is_trusted else min(self.now_ms(), self.note().trusted_ms)
+
+    def has_started_behind(self) -> bool:
+        """Return whether the clock is behind the time that the last run trusted. That ends within an hour."""
+        return self.note().trusted_ms - self.stamp_ms() > STEP_S * 1000
 
     def note(self) -> ClockNote:
         """Return what the broker knows of the time, for `continue_from` after a restart."""
@@ -86,7 +90,7 @@ class RetentionClock:
         doubted_ms, stood_ms = min(now_ms, earlier.doubted_ms + uptime_ms), earlier.stood_ms + uptime_ms
         if stood_ms >= TRUSTED_AFTER_S * 1000:
             return ClockNote(doubted_ms, now_ms, 0)
-        trusted_ms = min(now_ms, earlier.trusted_ms + uptime_ms) if earlier.trusted_ms else 0
+        trusted_ms = earlier.trusted_ms + uptime_ms if earlier.trusted_ms else 0
         return ClockNote(trusted_ms, doubted_ms, stood_ms)
 
     def stamp_ms(self) -> int:

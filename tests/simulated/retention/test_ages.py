@@ -168,3 +168,25 @@ def test_brokers_that_restart_every_twenty_minutes_still_erase_on_time():
             assert await world.start_after(20 * MINUTE_MS, AUDIT) == expected
 
     play(scene)
+
+
+def test_a_clock_that_starts_behind_does_not_make_tombstones_look_old():
+    async def scene(world):
+        await world.write(TABLE, value=None)
+        await world.write(TABLE, key=b"last")
+        await world.start_after(2 * HOUR_MS)
+        await world.restart(error_ms=-YEAR_MS)
+        for broker in world.brokers().values():
+            (log,) = (each for each in broker.logs if each.topic == TABLE)
+            await world.until(log.begin_segment, "a roll")
+            broker.logs.request_flush(log)
+        await world.start_after(MINUTE_MS)
+        for each in world.servers:
+            each.machine.clock.jump(YEAR_MS)
+        await world.start_after(MINUTE_MS)
+        await world.start_after(2 * HOUR_MS)
+        assert not any(each.compacted.dropped_end for each in world.logs())
+        await world.start_after(2 * DAY_MS)
+        assert any(each.compacted.dropped_end for each in world.logs())
+
+    play(scene)

@@ -155,6 +155,8 @@ class Cleaner:
 
     async def clean_due(self) -> None:
         """Compact each log that needs it, starting with the highest ratio of uncompacted bytes."""
+        if self._time.has_started_behind():
+            return  # tombstones would get a time by which they look expired once the clock is corrected
         due = [each for log in list(self._logs) if (each := await self.check_due(log))]
         self._backlogs = {each.log: self._backlogs.get(each.log) or Backlog() for each in due}
         for log, segments, _ in due:
