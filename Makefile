@@ -94,7 +94,7 @@ trial: $(NAME) ## Run a long trial (NAME)
 	@test -n "$(NAME)" || { echo 'usage: make trial NAME=...; `make help` lists the names'; exit 2; }
 
 # WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs,
-# mirroring, backups, registry, restores, tiers, retention or full-disks. Without it, the worlds share the seeds.
+# mirroring, backups, registry, restores, tiers, retention, months or full-disks. Without it, the worlds share the seeds.
 sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one SEED
 	@$(BIN)/python -m tests.simulator $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 

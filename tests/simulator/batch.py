@@ -12,6 +12,7 @@ from tests.simulator.groups import report as groups_report
 from tests.simulator.groups import story as groups_story
 from tests.simulator.kafka_transactions import story as kafka_transactions_story
 from tests.simulator.mirroring import seeds as mirroring_story
+from tests.simulator.months import story as months_story
 from tests.simulator.programs import story as programs_story
 from tests.simulator.queues import story as queues_story
 from tests.simulator.quorum import report as quorum_report
@@ -43,6 +44,7 @@ WORLDS = {
     ),
     "backups": SimulatedWorld(backups_story.run_seed, backups_story.REQUIRED),
     "mirroring": SimulatedWorld(mirroring_story.run_seed, mirroring_story.REQUIRED),
+    "months": SimulatedWorld(months_story.run_seed, months_story.REQUIRED),
     "programs": SimulatedWorld(programs_story.run_seed, programs_story.REQUIRED),
     "queue-programs": SimulatedWorld(queues_story.run_programs_seed, queues_story.PROGRAMS_REQUIRED),
     "queues": SimulatedWorld(queues_story.run_seed, queues_story.REQUIRED),

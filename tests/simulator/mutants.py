@@ -40,6 +40,7 @@ from tests.simulator.groups import mutants as groups_mutants
 from tests.simulator.journal import mutants as journal_mutants
 from tests.simulator.kafka_transactions import mutants as kafka_transactions_mutants
 from tests.simulator.mirroring import mutants as mirroring_mutants
+from tests.simulator.months import mutants as months_mutants
 from tests.simulator.mutant import Mutant, StumbledError, look_with
 from tests.simulator.programs import mutants as programs_mutants
 from tests.simulator.queues import mutants as queues_mutants
@@ -195,6 +196,7 @@ MUTANTS = (
     *kafka_transactions_mutants.MUTANTS,
     *mirroring_mutants.MUTANTS,
     *backup_mutants.MUTANTS,
+    *months_mutants.MUTANTS,
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
     *recovery_mutants.MUTANTS,

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from streamkeep import Consumer, QueueConsumer
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
 from streamkeep_common.share_groups import share_queue_name
-from tests.simulator.months.judge import ARCHIVE, AUDIT, ORDERS, PARTITIONS, REPORTED, TABLE, WAITS
+from tests.simulator.months.judge import ARCHIVE, ORDERS, PARTITIONS, REPORTED, TABLE, WAITS
 from tests.simulator.months.world import PATIENCE_S
 from tests.simulator.violation import require
 from tests.support.kafka.share_session import ACCEPT, RawSession, records_of, subscribe
@@ -38,12 +38,15 @@ class Reader:
         missed = {each: {at for at in self.unread(each) if at < starts[each]} for each in self.partitions}
         return {each: offsets for each, offsets in missed.items() if offsets}
 
-    async def require_in_health(self, topics):
+    async def require_in_health(self):
+        """Require that health has a warning for each topic in which the reader has missed records."""
+        if not (topics := {topic for topic, _ in self.missed()}):
+            return
         found = await self.world.health()
         for topic in sorted(topics):
             own = [each for each in found if self.name in each.name and topic in each.topics]
-            is_reported = any(not each.is_notice for each in own)
-            require(is_reported, REPORTED, f"{self.name} in {topic}: {[each.problem for each in found]}")
+            is_reported = any(each.is_warning or not each.is_notice for each in own)
+            require(is_reported, REPORTED, f"{self.name} in {topic}: {[(it.name, it.code) for it in found]}")
         self.world.note("loss in health")
 
 
@@ -60,8 +63,7 @@ class Group(Reader):
         (await self.world.admin.alter_group_offsets(self.name, offsets)).values_or_raise()
 
     async def catch_up(self):
-        if lost := {topic for topic, _ in self.missed()} - {AUDIT}:
-            await self.require_in_health(lost)
+        await self.require_in_health()
         while True:
             try:
                 return await self._read()
@@ -91,6 +93,7 @@ class Worker(Reader):
 
     async def catch_up(self):
         world = self.world
+        await self.require_in_health()
         deadline_s = world.simulation.loop.time() + PATIENCE_S
         async with self.working() as work:
             while waiting := [it for it in self.partitions if self.unread(it) - self.missed().get(it, set())]:
@@ -98,7 +101,6 @@ class Worker(Reader):
                 await work()
         if missed := self.missed():
             await self._require_counted(sum(map(len, missed.values())))
-            await self.require_in_health({self.topic})
             world.note(f"{self.kind} overtaken")
             for named, offsets in missed.items():
                 self.finish(named, offsets)

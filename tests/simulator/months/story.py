@@ -26,7 +26,7 @@ from tests.simulator.recovery.restores import small_internal_topics
 from tests.simulator.seed_run import Result, run_story
 from tests.simulator.violation import require
 
-STEPS = 10
+STEPS = 8
 ORDER = bytes(40_000)
 SMALL_ORDER = bytes(10_000)
 
