@@ -94,7 +94,7 @@ class WarningCode(StrEnum):
     """
 
     RESULTS_TOO_OLD = "results-too-old"
-    """Results are already older than their topic's retention."""
+    """Results are already older than a `retention_ms` that is set on their topic."""
 
     STALE_RESULTS_KEPT = "stale-results-kept"
     """A table's topic may keep rows that the application no longer produces."""

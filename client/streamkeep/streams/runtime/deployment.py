@@ -60,12 +60,13 @@ async def _retentions_ms(
     admin: ClusterAdmin, topics: Iterable[str], *, unless_retained: bool = False
 ) -> dict[str, int]:
     """Return `retention_ms` for each of the topics that deletes records by age. `unless_retained` leaves
-    out those that keep them for a reader.
+    out those that keep old results: for a named reader, or from their arrival because it is unset.
     """
     found = {}
     for topic in topics:
         settings = await admin.describe_topic_settings(topic)
-        if unless_retained and retained_for({name: each.value for name, each in settings.items()}):
+        names_readers = retained_for({name: each.value for name, each in settings.items()})
+        if unless_retained and (names_readers or is_unset("retention_ms", given_names(settings.values()))):
             continue
         retention_ms = int(settings["retention_ms"].value)
         if retention_ms >= 0 and "delete" in settings["cleanup_policy"].value:
@@ -100,7 +101,7 @@ async def _output_topic_settings(admin: ClusterAdmin, layout: Layout) -> dict[st
 
 class RetentionWarnings:
     """Warns once for each output topic whose retention would delete new results immediately. That can happen
-    because results carry the event times of their inputs, and brokers apply retention to those times."""
+    because results carry the event times of their inputs, and a retention that is set applies to those."""
 
     def __init__(self) -> None:
         self._limits_ms: dict[str, int] = {}
