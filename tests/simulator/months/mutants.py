@@ -29,6 +29,7 @@ MUTANTS = (
         "retention does not wait for the readers of a host that has not answered",
         forget_silent_hosts,
         in_months,
+        first_seed=10,
     ),
     Mutant(
         "explicit-retention-waits",
@@ -41,6 +42,7 @@ MUTANTS = (
         "only leaders stop waiting when their disk is filling",
         partial(patch.object, giving_up, "_waits_on_disk", lambda log: log.owner.leads),
         in_months,
+        first_seed=3,
     ),
     Mutant(
         "backfill-ages-by-timestamps",

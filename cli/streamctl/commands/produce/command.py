@@ -82,8 +82,8 @@ required; null is a tombstone. Headers are a list of {"name": "from", "value": "
 key_base64 and value_base64. The topic field is used only if TOPIC is omitted. By default a record has no key,
 has the current time, and is partitioned by its key.
 
-A record keeps the timestamp in its line, and a retention_ms that is set counts from it. To copy a topic, use
-the same partitions and retention_ms as the original, as `topic create --like` does. Lines whose keys belong in
+A record keeps the timestamp in its line, from which an explicit retention_ms counts. To copy a topic, use the
+same partitions and retention_ms as the original, as `topic create --like` does. Lines whose keys belong in
 other partitions are refused, unless you pass --repartition or --keep-partitions. What `consume` has decoded
 is copied as it was stored, unless you have edited it or pass --schema.
 
