@@ -1,6 +1,5 @@
 """A Flask shop whose orders are billed by a queue's worker. docs/guides/flask.md shows how to run it."""
 
-import atexit
 import os
 from pathlib import Path
 
@@ -37,7 +36,6 @@ app.config["SQLALCHEMY_DATABASE_URI"] = f"sqlite:///{Path('shop.db').absolute()}
 db = SQLAlchemy(app, model_class=Base)
 producer = Producer(BOOTSTRAP, delivery_timeout_ms=10_000)
 producer.start()
-atexit.register(producer.close)
 
 
 @app.post("/orders/<int:cents>")

@@ -43,6 +43,14 @@ async def main(then=None):
 PROGRAMS = {
     "blocking": "producer = send(bootstrap)",
     "dropped with its client": "send(blocking.Client(bootstrap))",
+    "closed client": "with blocking.Client(bootstrap) as client: producer = send(client)",
+    "closed asyncio client": """
+async def with_client():
+    global bootstrap
+    async with streamkeep.Client(bootstrap) as bootstrap:
+        await main()
+asyncio.run(with_client())
+""",
     "asyncio.run": "asyncio.run(main())",
     "stopped loop": "asyncio.new_event_loop().run_until_complete(main())",
     "loop in a daemon thread": """

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Sequence
+import sys
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -71,6 +72,8 @@ class Client:
         self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng, on_servers)
         self.coordinators.warns_of_silence = is_real_network
         self.metadata = MetadataCache(self.coordinators, self.loop, self.clock, self.rng)
+        self._flushes: dict[Callable[[], Awaitable[None]], None] = {}
+        """For each producer that is open, the function that waits for its buffered records."""
         self._closed = False
         self._ended = asyncio.Event()
 
@@ -84,7 +87,17 @@ class Client:
 
     async def close(self) -> None:
         """Close all connections. Calls that still use them fail with ClosedError or UnavailableError.
-        Concurrent calls of `close` all wait until the client is closed."""
+        Concurrent calls of `close` all wait until the client is closed.
+
+        Unless an exception is being handled, producers that are still open first deliver their buffers.
+        """
+        try:
+            for flush in list(self._flushes) if sys.exception() is None else ():
+                await flush()
+        finally:
+            await self._close()
+
+    async def _close(self) -> None:
         if self._closed:
             await self._ended.wait()
             return

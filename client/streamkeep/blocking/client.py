@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from collections.abc import Sequence
 from functools import partial
 from typing import TypeAlias, TypeVar
@@ -67,8 +68,18 @@ class Client(Handle):
 
     def close(self) -> None:
         """Close all connections. Calls that still use them fail with ClosedError or UnavailableError.
-        Concurrent calls of `close` all wait until the client is closed."""
-        self._leave(self._on_loop.close)
+        Concurrent calls of `close` all wait until the client is closed.
+
+        Unless an exception is being handled, producers that are still open first deliver their buffers.
+        """
+        self._leave(self._close, delivers=sys.exception() is None)
+
+    async def _close(self, *, delivers: bool) -> None:
+        try:
+            if delivers:
+                await self._taken().deliver_for_users()
+        finally:
+            await self._on_loop.close()
 
     def call_broker(
         self, address: str, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float = BROKER_TIMEOUT_S

@@ -118,11 +118,14 @@ class OwnedResource:
             self._closing.add_done_callback(lambda _closed: PORTAL.unregister(self))
 
     async def _close(self) -> None:
-        # A function that returns drops a shared client together with its producers, which still need it.
+        await self.deliver_for_users()  # A function that returns drops a client together with its producers.
+        await self._thing.close()
+
+    async def deliver_for_users(self) -> None:
+        """Wait for the buffered records of the open producers that share this client."""
         for user in PORTAL.resources():
             if isinstance(user, OwnedResource) and user._shared is self:
                 await user.deliver()
-        await self._thing.close()
 
 
 class Handle(ABC):

@@ -12,7 +12,7 @@ from functools import partial
 from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.consumer.member import Member
-from streamkeep.producer.producer import Producer, close_quietly
+from streamkeep.producer.producer import Producer
 from streamkeep.producer.retentions import Retentions
 from streamkeep.producer.started import note_closed, note_started
 from streamkeep.producer.transactions.offsets import TransactionJobs
@@ -170,7 +170,7 @@ class Pump:
         finally:
             await self._stop()
             left_ms = None if deadline_s is None else max(0, round((deadline_s - loop.time()) * 1_000))
-            await close_quietly(self.producer, timeout_ms=left_ms)
+            await self.producer._close(timeout_ms=left_ms)  # The calling thread raises the failures.
 
     async def _stop(self) -> None:
         await cancel_and_wait(self._working)

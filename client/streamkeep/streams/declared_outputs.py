@@ -8,7 +8,7 @@ that are declared to hold records, so that it costs next to nothing. This module
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from operator import attrgetter
 from typing import Any
@@ -51,7 +51,7 @@ class DeclaredOutput:
             declared = next((each for each in kind.__mro__ if each in self._holders), None)
             if declared is None:
                 if issubclass(kind, (dict, *_COLLECTIONS)):
-                    parts = map(dict.values, some) if issubclass(kind, dict) else some
+                    parts: Iterable[Any] = map(dict.values, some) if issubclass(kind, dict) else some
                     self._check_column(list(chain.from_iterable(parts)))
             elif is_model(declared):
                 for each in some:

@@ -51,8 +51,9 @@ def test_a_topic_is_copied_exactly_record_by_record(streamctl: Streamctl) -> Non
         "exact",
         lines_of([*RECORDS, *({"value": f"{n}", "key": f"k{n % 7}"} for n in range(5_000))]),
         "--json",
+        "--keep-partitions",
     )
-    told = streamctl.pipe(["-o", "json", "exact", "-e"], ["--json", "copy"])
+    told = streamctl.pipe(["-o", "json", "exact", "-e"], ["--json", "--keep-partitions", "copy"])
     assert told == "5006 records acknowledged\n"
     original, copy = records_in(streamctl, "exact"), records_in(streamctl, "copy")
     assert len(original) == 5_006 and copy == original
