@@ -80,7 +80,7 @@ async def test_a_rolling_upgrade_is_refused_and_the_old_release_still_opens_ever
         await cluster.start(new_coordinators)
         cluster.start_in_background(new_broker)  # It is never ready, because it cannot register.
         await until(lambda: cluster.who_logged("coordinator 3 runs an older release"))
-        await until(lambda: UPGRADE_STEP in old_coordinator.log_path.read_text())
+        await until(lambda: "this release needs at least" in old_coordinator.log_path.read_text())
         await old_coordinator.kill()  # The brokers alone must hold the upgrade back too.
         await until(lambda: cluster.who_logged("broker 2 runs an older release"))
         async with Admin(cluster.bootstrap, request_timeout_ms=3 * SESSION_TIMEOUT_MS) as admin:
