@@ -50,9 +50,9 @@ def adopt_the_live_log_start():
 def compact_past_the_point():
     rightly = Cleaner._due
 
-    def due(self, log, now_ms, *, waits):
+    def due(self, log, *, waits):
         log.compaction_limit = log.high_watermark
-        return rightly(self, log, now_ms, waits=waits)
+        return rightly(self, log, waits=waits)
 
     return patch.object(Cleaner, "_due", due)
 
