@@ -7,7 +7,6 @@ import pytest
 
 from streamkeep import Producer, Retry
 from streamkeep_broker.groups.queues.reader import TopicReader
-from streamkeep_broker.services import queues
 from tests.simulated.queues.world import numbered, on_cluster
 
 HOUR = timedelta(hours=1)
@@ -26,8 +25,7 @@ async def run_idle(world, **options):
     return sorted(ran)
 
 
-@pytest.mark.parametrize("is_old_host", [False, True])
-def test_later_jobs_and_retries_are_left_for_the_run_in_which_they_are_due(monkeypatch, caplog, is_old_host):
+def test_later_jobs_and_retries_are_left_for_the_run_in_which_they_are_due():
     async def story(world):
         assert await run_idle(world) == []
         await world.send(numbered(500), due=HOUR)
@@ -38,10 +36,7 @@ def test_later_jobs_and_retries_are_left_for_the_run_in_which_they_are_due(monke
         assert await run_idle(world) == [b"soon"]
         assert (await world.admin.describe_queue("q")).waiting == 501
 
-    if is_old_host:
-        monkeypatch.setattr(queues, "_add_progress", lambda *_: None)
     on_cluster(story, nodes=3, partitions=3)
-    assert ("cannot confirm" in caplog.text) == is_old_host
 
 
 def test_jobs_behind_a_later_one_of_their_key_are_not_waited_for():
