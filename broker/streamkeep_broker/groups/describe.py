@@ -21,6 +21,9 @@ from streamkeep_broker.groups.pending_offsets import blocking_transactions
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import as_columns
 from streamkeep_broker.groups.topics import Topics
+from streamkeep_common.holds import settings_in_force
+from streamkeep_common.image import TopicImage
+from streamkeep_common.settings.topic import COMPACT
 from streamkeep_proto.v1.group_records_pb2 import CLASSIC_COMPLETING_REBALANCE, CLASSIC_STABLE
 from streamkeep_proto.v1.groups_pb2 import (
     GROUP_ASSIGNING,
@@ -55,8 +58,16 @@ def make_assignment(group: Group, member: Member, topics: Topics, number: int) -
             partitions=numbers,
             committed_offsets=[place.offset for place in places],
             committed_leader_epochs=[place.leader_epoch for place in places],
+            tombstones_kept_until_ms=_tombstones_kept_until_ms(topics.image.topics.get(topic_id), places),
         )
     return assignment
+
+
+def _tombstones_kept_until_ms(topic: TopicImage | None, commits: Iterable[Offset]) -> list[int]:
+    if topic is None or COMPACT not in topic.settings.get("cleanup_policy", ""):
+        return []
+    kept_ms = settings_in_force(topic).delete_retention_ms
+    return [each.commit_time_ms + kept_ms for each in commits]
 
 
 def state_of(group: Group) -> GroupState.ValueType:

@@ -198,6 +198,19 @@ class _Stream(FetchStream[PartitionReader]):
             self._events.on_ended(reader, fetched)
         elif reader.subscription == number:
             reader.receive(fetched)
+            if reader.may_miss_deletions and reader.dropped_end:
+                _warn_of_missed_deletions(reader)
             self._events.on_data(reader)
         if reader.subscription != number:  # The reader found corrupt data, now or while decoding a batch.
             self.remove(number)
+
+
+def _warn_of_missed_deletions(reader: PartitionReader) -> None:
+    reader.may_miss_deletions = False
+    _logger.warning(
+        "the group may have missed deletions in %s: it has stood still for longer than delete_retention_ms, "
+        "and compaction has removed tombstones or transaction markers below offset %d. If it keeps a copy of "
+        "the topic, empty that copy and reset the group to the beginning",
+        reader.topic_partition,
+        reader.dropped_end,
+    )

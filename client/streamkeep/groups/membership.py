@@ -38,6 +38,8 @@ class AssignedPartition(NamedTuple):
 
     topic_id: bytes
     committed: CommittedOffset | None
+    tombstones_kept_until_ms: int | None = None
+    """In a compacted topic, the time after which tombstones that follow the commit may be gone."""
 
 
 class Membership:
@@ -134,11 +136,15 @@ class Membership:
         self._assignment, self.epoch = assignment.number, assignment.member_epoch
         self._given = {
             TopicPartition(topic.topic, number): AssignedPartition(
-                topic.topic_id, None if offset < 0 else CommittedOffset(offset, leader_epoch=epoch)
+                topic.topic_id, None if offset < 0 else CommittedOffset(offset, leader_epoch=epoch), until_ms
             )
             for topic in assignment.topics
-            for number, offset, epoch in zip(
-                topic.partitions, topic.committed_offsets, topic.committed_leader_epochs, strict=True
+            for number, offset, epoch, until_ms in zip(
+                topic.partitions,
+                topic.committed_offsets,
+                topic.committed_leader_epochs,
+                topic.tombstones_kept_until_ms or [None] * len(topic.partitions),
+                strict=True,
             )
         }
         missing = {

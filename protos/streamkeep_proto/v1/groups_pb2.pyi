@@ -595,6 +595,7 @@ class AssignedTopic(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     COMMITTED_OFFSETS_FIELD_NUMBER: _builtins.int
     COMMITTED_LEADER_EPOCHS_FIELD_NUMBER: _builtins.int
+    TOMBSTONES_KEPT_UNTIL_MS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     topic: _builtins.str
@@ -611,6 +612,12 @@ class AssignedTopic(_message.Message):
     def committed_leader_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """For each partition: leader epoch of the last record before that offset (KIP-320); 0 = unknown."""
 
+    @_builtins.property
+    def tombstones_kept_until_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Empty unless the topic is compacted. For each partition: the commit's time plus `delete_retention_ms`, in ms since
+        1970-01-01 UTC. A member that resumes later may have missed the tombstones that its batches have lost.
+        """
+
     def __init__(
         self,
         *,
@@ -619,10 +626,11 @@ class AssignedTopic(_message.Message):
         partitions: _abc.Iterable[_builtins.int] | None = ...,
         committed_offsets: _abc.Iterable[_builtins.int] | None = ...,
         committed_leader_epochs: _abc.Iterable[_builtins.int] | None = ...,
+        tombstones_kept_until_ms: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed_leader_epochs", b"committed_leader_epochs", "committed_offsets", b"committed_offsets", "partitions", b"partitions", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed_leader_epochs", b"committed_leader_epochs", "committed_offsets", b"committed_offsets", "partitions", b"partitions", "tombstones_kept_until_ms", b"tombstones_kept_until_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -167,6 +167,19 @@ async def test_records_wait_from_the_first_unfinished_job_on(world, kind):
     assert await world.start_offset() == 2
 
 
+@simulated()
+async def test_a_worker_is_told_of_the_jobs_that_retention_has_taken(world):
+    await world.fill(0)
+    async with QueueConsumer(world.client, "t", queue="g") as queue:
+        assert not await queue.take(timeout_ms=1_000)
+    await world.append(3)
+    await world.pass_days(38)
+    with patch("streamkeep.queues.notices._logger") as logger:
+        async with QueueConsumer(world.client, "t", queue="g") as queue:
+            assert not await queue.take(timeout_ms=1_000)
+    assert "deleted 3 jobs" in logger.warning.call_args.args[-1]
+
+
 @simulated("unreachable", "loading")
 async def test_a_host_that_does_not_answer_may_have_a_reader(world, fault):
     await world.fill()
@@ -209,6 +222,23 @@ async def test_tombstones_wait_unless_their_retention_is_set(world, retention):
     for days, is_past_limit in [(2, False), (28, False), (2, True)]:
         await world.pass_days(days)
         assert bool((await world.replica(1)).tombstones_dropped_end) == (is_past_limit or retention == "set")
+
+
+@simulated("behind", "new", "waited for")
+async def test_only_a_group_that_may_have_missed_a_tombstone_is_warned(world, group):
+    await world.fill(0, cleanup_policy="compact", min_cleanable_ratio="0.01")
+    await world.commit(0)
+    async with world.producer() as producer:
+        for key, value in [(b"a", RECORD), (b"a", None), (b"b", RECORD), (b"b", RECORD), (b"b", RECORD)]:
+            await producer.send_and_wait("t", value, key=key)
+    await world.commit(0 if group == "new" else 1)
+    await world.pass_days(2 if group == "waited for" else 32)
+    with patch("streamkeep.consumer.fetch_link._logger") as logger:
+        async with Consumer(world.client, group="g") as consumer:
+            await consumer.subscribe("t")
+            values = [each.value async for each in consumer.records(until={T: 5})]
+    assert (None in values) == (group == "waited for")
+    assert logger.warning.call_count == (group == "behind")
 
 
 @simulated()

@@ -359,7 +359,7 @@ class GroupReading:
         readers = dict(self._fetcher.readers)
         unsaved = {}
         for each, start in starts.items():
-            topic_id, committed = self._starting.pop(each)
+            topic_id, committed, kept_until_ms = self._starting.pop(each)
             reader = readers[each] = PartitionReader(
                 each,
                 topic_id,
@@ -369,6 +369,7 @@ class GroupReading:
                 isolation=self._options.isolation,
                 last_read_epoch=0 if committed is None else committed.leader_epoch,
             )
+            reader.may_miss_deletions = _is_late(committed, kept_until_ms, self._clock.now_ms())
             if isinstance(start, StreamkeepError):
                 reader.fail(start)
             elif committed is None and start != BEGINNING:
@@ -470,3 +471,9 @@ def _join_request(options: ConsumerOptions) -> JoinGroup:
         client_id=group.client_id or Path(sys.argv[0]).name,
         rack=options.rack,
     )
+
+
+def _is_late(committed: CommittedOffset | None, tombstones_kept_until_ms: int | None, now_ms: int) -> bool:
+    """Return whether a group resumes too late for tombstones. One that has read nothing needs none."""
+    has_read = committed is not None and committed.offset > 0
+    return has_read and tombstones_kept_until_ms is not None and now_ms >= tombstones_kept_until_ms
