@@ -23,10 +23,9 @@ def needed_level(point: RestorePoint) -> int:
 
 
 def limit_to_level(point: RestorePoint, level: int) -> None:
-    """Mark the queues as partial whose whole states a cluster at this feature level cannot load."""
+    """Remove the packed states that a cluster at this feature level cannot load. The plain ones remain."""
     for group in (each for each in point.groups if each.packed_queue.feature_level > level):
         group.ClearField("packed_queue")
-        group.is_queue_whole = False
 
 
 def partial_queues(point: RestorePoint, pieces: Pieces) -> Iterator[tuple[str, int]]:
