@@ -1,7 +1,7 @@
 """Messaging: route orders to the topics of two services, and work through one of them as a queue.
 
 streamctl topic create orders
-streamctl topic create courier --set retain_for=couriers
+streamctl topic create courier
 echo '{"id": "a1", "customer": "ann", "express": true}' | streamctl produce orders
 streamctl streams run examples/messaging.py --until end
 python examples/messaging.py        # a worker of the courier service; start as many as you like

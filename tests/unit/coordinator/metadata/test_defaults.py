@@ -202,7 +202,8 @@ def test_changing_one_setting_changes_no_other(old, new):
     site.create("device.state", {"retention_ms": str(old)})
     before = site.values()["device.state"]
     site.alter("device.state", set={"retention_ms": str(new)})
-    assert site.values()["device.state"] == replace(before, retention_ms=new)
+    # Only an override can keep the cluster's delete_retention_ms away, and a limit that is set never waits.
+    assert site.values()["device.state"] == replace(before, retention_ms=new, tombstones_wait=False)
 
 
 @pytest.mark.parametrize(
