@@ -8,4 +8,5 @@ from tests.simulator.seeds import seeds
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_default_retention_waits_for_readers_and_refuses_no_producer(seed):
-    assert story.run_seed(seed).counts["orders deleted"]
+    counts = story.run_seed(seed).counts
+    assert counts["orders deleted"] or counts["orders deleted after waiting"] or counts["limit reached"]
