@@ -293,11 +293,12 @@ def test_lost_offsets_state_or_input_stop_the_application(cluster, topic, damage
 
 
 def test_results_of_old_events_are_not_lost_to_retention_unnoticed(cluster, caplog):
-    source, short_lived = cluster.topic(), cluster.topic()
+    source, short_lived = cluster.topic(), cluster.topic(settings={"retention_ms": "7d"})
     app = App(source)
     events = app.stream(source, value=int, time=lambda time_ms: time_ms)
     events.to(f"{source}-out")
     events.to(short_lived)
+    events.to(cluster.topic())  # It keeps them from their arrival.
     send(cluster, source, "1357000000000")
     app.run(cluster.bootstrap, until="end")
     with Admin(cluster.bootstrap) as admin:
