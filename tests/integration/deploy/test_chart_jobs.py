@@ -68,6 +68,20 @@ async def test_declared_things_are_created_and_stay_when_the_values_drop_them(en
         assert (quota.client_id, quota.produce_bytes_per_s, quota.fetch_bytes_per_s) == ("c", 2**30, 2**20)
 
 
+async def test_a_change_that_deletes_records_fails_until_a_value_confirms_it(tmp_path):
+    async with Cluster(tmp_path, brokers=1) as cluster:
+        environment = {**os.environ, "STREAMKEEP_BOOTSTRAP": cluster.bootstrap}
+        values = {**ONE_OF_EACH, "topics": [{"name": "t", "settings": {"retention_ms": "6m"}}]}
+        async with connect(environment) as admin, Producer(cluster.bootstrap) as producer:
+            await admin.create_topic("t", partitions=1)
+            await producer.send_and_wait("t", b"order")
+            with pytest.raises(JobError, match="confirmTopicChanges"):
+                await provision(plan_of(values), environment, tmp_path)
+            assert (await admin.describe_topic_settings("t"))["retention_ms"].value == "604800000"
+            await provision(plan_of(values | {"confirmTopicChanges": True}), environment, tmp_path)
+            assert (await admin.describe_topic_settings("t"))["retention_ms"].value == "360000"
+
+
 async def test_a_password_is_replaced_only_on_request_and_a_failure_stops_nothing_else(
     environment, running, tmp_path
 ):

@@ -105,7 +105,7 @@ async def _deletions(cluster: Cluster, changes: Sequence[_Change]) -> list[str]:
     for change in changes:
         for each in change.tightenings():
             alike.setdefault(each, []).append(change)
-    losses = []
+    losses: list[str] = []
     for tightening, tightened in alike.items():
         amounts = await _concerned(cluster, [each.topic for each in tightened], tightening)
         losses += (
