@@ -46,6 +46,10 @@ if TYPE_CHECKING:
 
 DELIVERY_TIMEOUT_MS = 20_000
 """Long enough for a failover, and shorter than the 30 s after which gunicorn kills a worker."""
+OUTBOX_TIMEOUT_MS = 300_000
+"""No request waits for the outbox, so its producer can outlast a restart of the whole cluster. The producer's
+own retries store a job once, whereas sending it anew after a timeout may store it twice.
+"""
 
 _producers: dict[str, Producer] = {}
 """By the backend's alias. Django creates a backend for each thread, but a process needs only one producer."""
@@ -218,7 +222,10 @@ class TaskBackend(BaseTaskBackend):
 
         if (sender := _senders.get(self.alias)) is None:
             sender = Sender(
-                self.alias, self.topic, self._new_producer(), _store() if stores_results() else None
+                self.alias,
+                self.topic,
+                self._new_producer(OUTBOX_TIMEOUT_MS),
+                _store() if stores_results() else None,
             )
             sender = _senders.setdefault(self.alias, sender)  # Another thread may have been quicker.
         return sender
@@ -243,13 +250,13 @@ class TaskBackend(BaseTaskBackend):
     def _producer(self) -> Producer:
         if (producer := _producers.get(self.alias)) is None:
             # Another thread may have been quicker. A producer that was never started holds nothing.
-            producer = _producers.setdefault(self.alias, self._new_producer())
+            producer = _producers.setdefault(self.alias, self._new_producer(DELIVERY_TIMEOUT_MS))
         producer.start()
         return producer
 
-    def _new_producer(self) -> Producer:
+    def _new_producer(self, timeout_ms: int) -> Producer:
         options = self._options
-        arguments: dict[str, Any] = {"delivery_timeout_ms": DELIVERY_TIMEOUT_MS, **options.producer}
+        arguments: dict[str, Any] = {"delivery_timeout_ms": timeout_ms, **options.producer}
         return Producer(options.bootstrap, tls=options.tls, credentials=options.credentials, **arguments)
 
 

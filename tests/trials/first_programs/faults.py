@@ -6,7 +6,7 @@ from tests.support.waiting import eventually
 from tests.trials.first_programs.witness import now_s
 
 OUTAGES_S = (1, 25)
-"""The longer one outlasts the delivery timeouts of the Django backend and the Flask example."""
+"""The longer one outlasts the delivery timeouts with which a web request sends."""
 
 
 class Faults:
@@ -79,6 +79,7 @@ class Faults:
         """Stop all servers, and then start them, while the programs run."""
         for servers in (self._cluster.brokers.values(), self._cluster.coordinators.values()):
             assert not any(await _all("stop", servers))
+        await asyncio.sleep(max(OUTAGES_S))
         await _all("start", self._cluster.servers)
 
     async def _until_in_sync(self):
