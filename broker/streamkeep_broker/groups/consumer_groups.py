@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from math import inf
+from typing import cast
 
 from streamkeep_broker.groups.assignment import is_outdated, rebalance, release
 from streamkeep_broker.groups.describe import make_assignment
@@ -28,7 +29,13 @@ from streamkeep_broker.groups.membership import (
 )
 from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.pending_offsets import blocking_transactions
-from streamkeep_broker.groups.presence import WORKER_QUIET_S, WORKER_RECONNECT_S, MemberStream, Presence
+from streamkeep_broker.groups.presence import (
+    WORKER_QUIET_S,
+    WORKER_RECONNECT_S,
+    MemberStream,
+    Presence,
+    WorkerStream,
+)
 from streamkeep_broker.groups.records import Change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
@@ -260,7 +267,7 @@ class ConsumerGroups:
         if reason is None:
             is_quiet_worker = group.queue is not None and now_s >= presence.last_seen_s + WORKER_QUIET_S
             if is_quiet_worker and presence.stream is not None:
-                presence.stream.wait_for_worker()
+                cast("WorkerStream", presence.stream).wait_for_worker()
             if released := presence.released(member):
                 self._try(
                     partial(self.release, group, member, released), f"release partitions in {group_name}"

@@ -38,6 +38,13 @@ class MemberStream(Protocol):
         """End the session with `error`, or with None if the member left."""
         ...
 
+
+class WorkerStream(MemberStream, Protocol):
+    """The connection to a member of a queue."""
+
+    is_quiet: bool
+    """Whether the member has missed a heartbeat, and has sent nothing since."""
+
     def wait_for_worker(self) -> None:
         """Keep the connection to a quiet worker while its machine answers. Call this at each tick."""
         ...

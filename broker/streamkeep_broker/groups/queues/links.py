@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
-from streamkeep_broker.groups.presence import MemberStream
+from streamkeep_broker.groups.presence import WorkerStream
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_common.errors import InvalidRequestError
@@ -50,11 +50,8 @@ def _check_pause(settlement: Settlement) -> None:
         )
 
 
-class QueueStream(MemberStream, Protocol):
+class QueueStream(WorkerStream, Protocol):
     """The connection over which a queue's host sends leases to one member."""
-
-    is_quiet: bool
-    """Whether the member has missed a heartbeat, and has sent nothing since."""
 
     def send(self, response: MemberResponse, on_gone: Callable[[], None] | None = None) -> None:
         """Queue a response. `on_gone` is called once it has been written or dropped."""
