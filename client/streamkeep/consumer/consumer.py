@@ -91,8 +91,7 @@ class Consumer(Generic[K, V]):
                         next owner of a partition resumes from the committed offset.
     start               where the group starts in a partition without a committed offset: "earliest"
                         (default), "latest", a timedelta before now, or "error". An offset that is found for
-                        "latest" or a timedelta survives a rebalance. If the group never commits, it is looked
-                        up again once all members have stopped.
+                        "latest" or a timedelta is looked up once, and stored as the group's offset.
     commit_interval_ms  commit this often in the background. A record counts as processed as soon as your
                         loop asks for the next one, so **a loop that hands records to tasks, threads or a
                         queue loses them in a crash**: wait for that work before you read on, or call

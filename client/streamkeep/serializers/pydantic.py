@@ -17,6 +17,8 @@ from streamkeep.serializers.pydantic_shapes import Shape
 
 B = TypeVar("B", bound=BaseModel)
 
+_DUMP_JSON = BaseModel.model_dump_json
+
 
 class PydanticSerializer(Generic[B]):
     """Instances of one model as JSON, using the fields' aliases where they have any.
@@ -67,15 +69,18 @@ class PydanticSerializer(Generic[B]):
         if not isinstance(value, self._model):
             raise TypeError(f"expected a {self.name}, not {type(value).__name__}")
         has_json = self._shape.has_json
-        text = value.model_dump_json(by_alias=True, round_trip=has_json)
-        if "null" in text:
-            lost = _lost_number(value.model_dump(by_alias=True, round_trip=has_json), json.loads(text))
+        if type(value).model_dump_json is _DUMP_JSON:  # This is all that it does, and faster.
+            data = value.__pydantic_serializer__.to_json(value, by_alias=True, round_trip=has_json)
+        else:
+            data = value.model_dump_json(by_alias=True, round_trip=has_json).encode()
+        if data.find(b"null") >= 0:
+            lost = _lost_number(value.model_dump(by_alias=True, round_trip=has_json), json.loads(data))
             if lost is not None:
                 raise ValueError(
                     f"JSON cannot represent {lost}, so it would be read as None; to keep such values, set "
                     "ser_json_inf_nan='strings' in the model's config"
                 )
-        return text.encode()
+        return data
 
     def decode(self, data: bytes) -> B:
         """Decode and validate a model. Raises ValueError (pydantic.ValidationError) with the invalid

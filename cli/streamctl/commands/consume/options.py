@@ -89,7 +89,6 @@ class ConsumeOptions:
         from streamctl.contexts.registry_flags import optional_registry
         from streamctl.contexts.schema_registry import json_views
         from streamctl.formats.format_string import prints_record_type
-        from streamctl.formats.record_types import RememberingView
 
         naming = "%y" if prints_record_type(self.form or "") else "--record-type" if self.record_type else ""
         decoding = "--decode" if self.decode else naming
@@ -101,11 +100,7 @@ class ConsumeOptions:
         if decoding and not registry:
             raise click.UsageError(f"{decoding} needs a schema registry; give --schema-registry URL")
         views = json_views(registry, plain_unions=self.plain_unions)
-        if registry and (naming or invocation.is_data):
-            keys, values = (cast("JsonView", views[each]) for each in ("key_serializer", "value_serializer"))
-            views["key_serializer"] = RememberingView(keys)
-            views["value_serializer"] = RememberingView(values, names_types=bool(naming))
-        return views
+        return _for_output(views, names_types=bool(naming), is_data=invocation.is_data) if registry else views
 
     def sink(self, invocation: Invocation) -> Sink:
         """Return a sink that writes matching records to stdout in the chosen format. Raises UsageError."""
@@ -149,6 +144,17 @@ class ConsumeOptions:
             return compile_format(form, null=os.fsencode(self.null or ""), escape=is_terminal)
         except FormatError as error:
             raise click.BadParameter(str(error), param_hint="--format") from error
+
+
+def _for_output(views: Serializers, *, names_types: bool, is_data: bool) -> Serializers:
+    """Make a registry's views remember the types or the stored bytes, if the output shows them."""
+    from streamctl.formats.record_types import RememberingView
+
+    if names_types or is_data:
+        keys, values = cast("JsonView", views["key_serializer"]), cast("JsonView", views["value_serializer"])
+        views["key_serializer"] = RememberingView(keys)
+        views["value_serializer"] = RememberingView(values, names_types=names_types)
+    return views
 
 
 def _refuse_two(options: Mapping[str, object], what: str) -> None:
