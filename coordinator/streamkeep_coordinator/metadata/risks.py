@@ -19,7 +19,7 @@ _WRITE_LIMITS = {
 def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator[tuple[str, str]]:
     """Yield each setting whose change from `old` to `new` is a risk, with its effect."""
     if not topic.is_mirror:  # A mirror has the records of its source, whatever its settings.
-        yield from ((it.setting, it.effect) for it in tightenings(old, new))
+        yield from _deletions(old, new)
         if new.compacts and holds_state(topic) and is_lowered(old, new, "max_compaction_lag_ms"):
             yield "max_compaction_lag_ms", "deletes replaced state sooner"
     if old.durability != new.durability == "os":
@@ -41,3 +41,8 @@ def risks(topic: TopicImage, old: TopicSettings, new: TopicSettings) -> Iterator
         yield "timestamp_type", "replaces the timestamps of new records"
     if new.min_free_bytes > old.min_free_bytes:
         yield "min_free_bytes", "refuses writes while less space is free"
+
+
+def _deletions(old: TopicSettings, new: TopicSettings) -> list[tuple[str, str]]:
+    """A limit that is only stated is left out, because its effect depends on the records."""
+    return [(each.setting, each.effect) for each in tightenings(old, new)]

@@ -50,7 +50,7 @@ def test_a_rebalance_names_the_broker_that_it_waits_for_and_resumes_once_that_is
         await one_of(world)
         async with world.client() as client, Admin(client) as admin:
             cluster = Cluster(client, admin, warn=warnings.append)
-            await admin.create_topic("t", partitions=12)
+            await admin.create_topic("t", partitions=12, replication_factor=1)
             await world.start_broker(2)
             await world.start_broker(3)
             proposal = await propose(cluster)

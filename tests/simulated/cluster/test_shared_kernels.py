@@ -13,7 +13,7 @@ from tests.simulator.disk import BOOT_ID
 from tests.simulator.simulation import run_simulation
 from tests.simulator.whole_cluster import WholeCluster
 
-NODE_OF = {1: "a", 2: "a", 3: "b", 4: "c"}
+NODE_OF = {1: "a", 2: "b", 3: "c", 4: "d"}
 
 
 def boot_on(host, node):
@@ -23,15 +23,15 @@ def boot_on(host, node):
     file.close()
 
 
-async def restart_in_rack(cluster, number, rack):
+async def move_to(cluster, number, node):
     cluster.brokers[number].kill()
     await asyncio.sleep(10)
-    cluster._broker_settings = {"rack": rack}
+    boot_on(cluster.brokers[number], node)
     await cluster.start_broker(number)
     await asyncio.sleep(10)
 
 
-def test_replicas_on_one_node_are_a_warning_until_nodes_are_racks_and_the_cluster_is_rebalanced():
+def test_replicas_that_a_moved_broker_takes_to_one_node_are_a_warning_until_the_cluster_is_rebalanced():
     async def story(simulation):
         cluster = WholeCluster(simulation, brokers=len(NODE_OF), broker_settings={"rack": ""})
         for number, node in NODE_OF.items():
@@ -46,14 +46,12 @@ def test_replicas_on_one_node_are_a_warning_until_nodes_are_racks_and_the_cluste
 
             await admin.wait_for_brokers(len(NODE_OF))
             await admin.create_topic("orders", partitions=4, replication_factor=3)
-            (found,) = await warnings()
-            assert found.is_warning and found.name == "1,2" and "make each host a rack" in found.problem
-            assert "such as orders:" in found.problem
-            assert "orders" not in found.as_seen_with(topics=(), cluster=True).problem
+            assert not await warnings()
 
-            for number, node in NODE_OF.items():
-                await restart_in_rack(cluster, number, node)
+            await move_to(cluster, 2, "a")
             (found,) = await warnings()
+            assert found.is_warning and found.name == "1,2" and "such as orders:" in found.problem
+            assert "orders" not in found.as_seen_with(topics=(), cluster=True).problem
             assert found.problem.endswith("; run `streamctl cluster rebalance`")
             moves = {each.key: each.target for each in (await propose(operator)).moves}
             await admin.reassign_partitions(moves)
