@@ -28,6 +28,8 @@ PARTITIONS = ((ORDERS, 0), (ORDERS, 1), (ARCHIVE, 0), (AUDIT, 0), (TABLE, 0))
 class Written:
     timestamp_ms: int
     arrival_ms: int
+    is_misdated: bool = False
+    """Whether a clock was ahead when it arrived. It may then stay as long as the next segment does."""
     may_yield: bool = False
     """Whether a disk was filling at a time when only waiting kept the record."""
 
@@ -77,7 +79,8 @@ class Judge:
     def is_overdue(self, named, offsets):
         """Return whether only waiting can keep these offsets."""
         oldest_ms, ledger = self._calendar.now_ms() - RETENTION_MS, self.ledgers[named]
-        return all(each in ledger and ledger[each].since_ms < oldest_ms for each in offsets)
+        records = map(ledger.get, offsets)
+        return all(each and not each.is_misdated and each.since_ms < oldest_ms for each in records)
 
     def explicit_start(self):
         """Return the offset below which the explicit retention must have deleted everything.

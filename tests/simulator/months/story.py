@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import takewhile
 from unittest.mock import patch
 
@@ -68,22 +69,20 @@ class Story:
     def _stop(self, reader):
         self._returns_ms[reader] = self.calendar.now_ms() + self.rng.choice((1, 10, 25, 33, 50)) * DAY_MS
 
-    async def write(self):
+    async def write(self, *, is_misdated=False):
         world, rng = self.world, self.rng
         age_ms = rng.choice((0, 0, 0, 5, 60, 400)) * DAY_MS
         if age_ms:
             self.note("backfill")
         async with world.producer() as producer:
+            send = partial(world.send, producer, is_misdated=is_misdated)
             await asyncio.gather(
                 *(
-                    world.send(producer, each, ORDER if each[0] == ORDERS else b"x", age_ms=age_ms)
+                    send(each, ORDER if each[0] == ORDERS else b"x", age_ms=age_ms)
                     for each in PARTITIONS
                     if each[0] != TABLE
                 ),
-                *(
-                    world.send(producer, (TABLE, 0), value, key=b"%d" % rng.randrange(20))
-                    for value in (None, bytes(500))
-                ),
+                *(send((TABLE, 0), value, key=b"%d" % rng.randrange(20)) for value in (None, bytes(500))),
             )
 
     async def check_explicit_retention(self):
@@ -176,7 +175,7 @@ class Story:
         await self.world.let_pass(5 * MINUTE_MS)
         if error_ms > 0:  # A clock that is behind refuses the records as being from the future.
             self._has_wrong_arrivals = True
-            await self.write()
+            await self.write(is_misdated=True)
         await self.world.let_pass(45 * MINUTE_MS)
         for each in clocks:
             each.jump(-error_ms)

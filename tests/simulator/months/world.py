@@ -120,7 +120,7 @@ class MonthsWorld:
     def producer(self):
         return Producer(self.client, compression="none", delivery_timeout_ms=PATIENCE_S * 1000)
 
-    async def send(self, producer, named, value, *, key=None, age_ms=0):
+    async def send(self, producer, named, value, *, key=None, age_ms=0, is_misdated=False):
         now_ms = self.calendar.now_ms()
         try:
             sent = await producer.send_and_wait(
@@ -128,4 +128,4 @@ class MonthsWorld:
             )
         except StreamkeepError as error:
             raise InvariantError(NOT_REFUSED, str(error)) from error
-        self.judge.ledgers[named][sent.offset] = Written(now_ms - age_ms, now_ms)
+        self.judge.ledgers[named][sent.offset] = Written(now_ms - age_ms, now_ms, is_misdated)
