@@ -225,7 +225,7 @@ class Story:
 def frequent_checks():
     with small_internal_topics(), ExitStack() as stack:
         stack.enter_context(patch.object(host, "EXPIRY_S", CHECK_S))
-        stack.enter_context(patch.object(maintenance, "CLOCK_NOTE_MS", 1_000))
+        stack.enter_context(patch.object(maintenance, "CLOCK_NOTE_MS", CHECK_S * 1000))
         yield
 
 
