@@ -12,12 +12,12 @@ from typing import Any, TypeVar
 from kombu.exceptions import OperationalError
 
 from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
-from streamkeep.blocking.producer import close_quietly
 from streamkeep.errors import (
     AuthorizationFailedError,
     BufferFullError,
     DeliveryTimeoutError,
     NotEnoughReplicasError,
+    StreamkeepError,
     TopicExistsError,
     UnknownGroupError,
     UnknownTopicError,
@@ -49,8 +49,10 @@ class Topics:
         self._notice_topics: set[OwnTopic] = set()
 
     def close(self) -> None:
-        close_quietly(self._notices, timeout_ms=CLOSE_TIMEOUT_MS)
-        close_quietly(self._producer, timeout_ms=CLOSE_TIMEOUT_MS)
+        for producer in (self._notices, self._producer):
+            # Whoever sent a task has got its outcome, and the producer has logged any lost event.
+            with suppress(StreamkeepError):
+                producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
         self._admin.close()
 
     # --- writing ---

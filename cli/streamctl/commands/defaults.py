@@ -72,7 +72,7 @@ def defaults(
     streamctl cluster defaults --unset retention_ms
     """
     from streamctl.connection import ask
-    from streamctl.reports.retention.losses import losses_of_defaults
+    from streamctl.reports.setting_losses import losses_of_defaults
 
     def alter(*, validate_only: bool) -> AlterTopicDefaultsResponse:
         return ask(

@@ -10,7 +10,7 @@ from streamctl.cluster import Cluster
 from streamctl.commands.partition.planned import PlannedMove, resize
 from streamctl.errors import CommandError, exit_code_for
 from streamctl.reports.balance import shared_machines
-from streamctl.reports.retention.losses import losses_of_change
+from streamctl.reports.setting_losses import losses_of_change
 from streamctl.reports.table import Table
 from streamctl.text import counted, setting_text
 from streamctl.ui.output import note

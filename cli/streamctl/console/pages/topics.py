@@ -27,8 +27,8 @@ from streamctl.reports.record_deletions import (
     deletions_table,
     plan_deletions,
 )
-from streamctl.reports.retention.losses import losses_of_change
 from streamctl.reports.retention.notices import holders_table
+from streamctl.reports.setting_losses import losses_of_change
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
 from streamctl.selection.offset_grammar import Kind, Position
 from streamctl.text import setting_text, size_text
