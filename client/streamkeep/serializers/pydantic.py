@@ -6,9 +6,10 @@ import json
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 from math import isfinite
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ValidationError
+from pydantic_core import PydanticSerializationError
 
 from streamkeep.serializers.pydantic_differences import differences
 from streamkeep.serializers.pydantic_round_trips import RoundTrips
@@ -41,11 +42,14 @@ class PydanticSerializer(Generic[B]):
     def encode(self, value: B) -> bytes:
         """Encode a model. Raises TypeError for another class, and ValueError for a value that would not be
         read back as it is."""
-        data = self._write(value)
+        try:
+            data, has_declared_types = self._write(value, "error"), True
+        except PydanticSerializationError:  # Neither assignments nor defaults are validated.
+            data, has_declared_types = self._write(value, "none"), False
         round_trips = self._round_trips
         if round_trips.has_sets:
             data = with_sorted_sets(value, data)
-        if not round_trips.is_certain(value):
+        if not (has_declared_types and round_trips.is_certain(value)):
             self._check_read_back(value, data)
         return data
 
@@ -64,13 +68,14 @@ class PydanticSerializer(Generic[B]):
         for message in differences(value, read, self.name, self._round_trips.classes):
             raise ValueError(message)
 
-    def _write(self, value: B) -> bytes:
+    def _write(self, value: B, warnings: Literal["none", "warn", "error"] = "warn") -> bytes:
         """Return the model's own JSON. Streams' state uses it too, and has its own checks."""
         if not isinstance(value, self._model):
             raise TypeError(f"expected a {self.name}, not {type(value).__name__}")
         has_json = self._shape.has_json
         if type(value).model_dump_json is _DUMP_JSON:  # This is all that it does, and faster.
-            data = value.__pydantic_serializer__.to_json(value, by_alias=True, round_trip=has_json)
+            serializer = value.__pydantic_serializer__
+            data = serializer.to_json(value, by_alias=True, round_trip=has_json, warnings=warnings)
         else:
             data = value.model_dump_json(by_alias=True, round_trip=has_json).encode()
         if data.find(b"null") >= 0:

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
-from typing import Any
+from enum import Enum
+from types import NoneType
+from typing import Any, get_args
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr
+from pydantic.fields import FieldInfo
 
 _SEQUENCES = (list, tuple, deque)
 
@@ -20,10 +23,13 @@ def differences(sent: Any, read: Any, path: str, declared: Container[type]) -> I
     """Yield a message for each difference. `declared` has the classes that the model's fields name."""
     if _is_record(sent):
         yield from _of_records(sent, read, path, declared)
+    elif _is_lookalike(sent, read):
+        yield _changed(sent, read, path)
     elif isinstance(sent, Mapping) and isinstance(read, Mapping):
         if sent.keys() != read.keys():
             yield f"the keys of {path} would be read as other keys; declare their type, or use strings"
             return
+        yield from _of_members(sent, read, path)
         for key, item in sent.items():
             yield from differences(item, read[key], f"{path}[...]", declared)
     elif isinstance(sent, _SEQUENCES) and isinstance(read, _SEQUENCES) and len(sent) == len(read):
@@ -31,6 +37,24 @@ def differences(sent: Any, read: Any, path: str, declared: Container[type]) -> I
             yield from differences(*pair, f"{path}[{index}]", declared)
     elif not _is_same(sent, read):
         yield _changed(sent, read, path)
+    elif isinstance(sent, set | frozenset):
+        yield from _of_members(sent, read, path)
+
+
+def _is_lookalike(sent: Any, read: Any) -> bool:
+    """Return whether these are of different enums or named tuples, which can be equal nevertheless."""
+    return type(sent) is not type(read) and all(
+        isinstance(each, Enum) or (isinstance(each, tuple) and hasattr(each, "_fields"))
+        for each in (sent, read)
+    )
+
+
+def _of_members(sent: Iterable[Any], read: Iterable[Any], path: str) -> Iterator[str]:
+    """Compare the members of two sets, or the keys of two dicts, which are known to be equal."""
+    counterparts = {each: each for each in read}
+    for each in sent:
+        if _is_lookalike(each, counterpart := counterparts.get(each)):
+            yield _changed(each, counterpart, f"{path}[...]")
 
 
 def _of_records(sent: Any, read: Any, path: str, declared: Container[type]) -> Iterator[str]:
@@ -55,16 +79,29 @@ def _of_records(sent: Any, read: Any, path: str, declared: Container[type]) -> I
 
 def _of_models(sent: BaseModel, read: BaseModel, path: str, declared: Container[type]) -> Iterator[str]:
     for name, field in type(sent).model_fields.items():
-        value = vars(sent).get(name)
-        if isinstance(value, str) and value is field.default:
-            continue  # Defaults are not validated, so that of a URL or a path is often its text.
-        for message in differences(value, vars(read).get(name), f"{path}.{name}", declared):
+        value, read_value = vars(sent).get(name), vars(read).get(name)
+        if _is_shorthand(value, read_value, field):
+            continue
+        for message in differences(value, read_value, f"{path}.{name}", declared):
             yield (
                 f"{path}.{name} is excluded, so its value would be lost; send a model without that field"
                 if field.exclude
                 else message
             )
     yield from differences(sent.model_extra or {}, read.model_extra or {}, path, declared)
+
+
+def _is_shorthand(value: Any, read: Any, field: FieldInfo) -> bool:
+    """Return whether a text or number stands for the field's one type, such as a URL, UUID or Decimal.
+
+    Programs leave such values in models, because neither defaults nor assignments are validated.
+    """
+    if isinstance(value, str) and value is field.default:
+        return True
+    if type(value) not in (str, int, float) or type(value) is type(read) or field.exclude:
+        return False
+    declared = [each for each in get_args(field.annotation) or [field.annotation] if each is not NoneType]
+    return declared == [type(read)]
 
 
 def _is_record(value: Any) -> bool:

@@ -39,6 +39,11 @@ class RoundTrips:
 
     def _of_standard(self, node: Node) -> Test:  # noqa: PLR0911 - one for each kind of node
         match node["type"]:
+            case "default" if node.get("default", ...) is None:  # It is not validated, and may be invalid.
+                test = self._test(node["schema"])
+                if node["schema"]["type"] in ("nullable", "any", "none"):
+                    return test
+                return lambda value: value is not None and test(value)
             case "definitions" | "default":
                 return self._test(node["schema"])
             case "definition-ref":
@@ -100,13 +105,15 @@ class RoundTrips:
             test = self._test(node.get("values_schema", anything))
             if key["type"] == "any":
                 return _is_json if test in (_always, _is_json) else _never
-            return _always if test is _always else lambda value: all(map(test, value.values()))
+            if test is _always:
+                return _always
+            return lambda value: value is not None and all(map(test, value.values()))
         items = node.get("items_schema", anything)
         tests = {self._test(each) for each in (items if isinstance(items, list) else [items])}
         if len(tests) != 1:
             return _never
         (test,) = tests
-        return _always if test is _always else lambda value: all(map(test, value))
+        return _always if test is _always else lambda value: value is not None and all(map(test, value))
 
 
 def _of_scalar(node: Node) -> Test:

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from enum import Enum
-from typing import Annotated, Any, Literal
+from enum import Enum, IntEnum
+from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -78,6 +78,22 @@ class NamedPoint(Point):
     name: str
 
 
+class Urgency(IntEnum):
+    HIGH = 1
+
+
+class Rating(IntEnum):
+    POOR = 1
+
+
+class Position(NamedTuple):
+    x: int
+
+
+class Width(NamedTuple):
+    pixels: int
+
+
 PAYMENT, CARD = Payment(cents=1), CardPayment(cents=1, card="hidden")
 REVEALED = Annotated[SecretStr, PlainSerializer(SecretStr.get_secret_value)]
 
@@ -100,6 +116,10 @@ def holding(kind, value):
         (dict[str, tuple[Payment, ...]], {"a": (PAYMENT, CARD)}, "Payment lacks"),
         (Tree, Tree(payment=PAYMENT, branches=[Tree(payment=CARD)]), r"branches\[0\].payment is a Card"),
         (Point, NamedPoint(1, "hidden"), "Point lacks"),
+        (Urgency | Rating, Rating.POOR, "is a Rating, but would be read as a Urgency"),
+        (set[Urgency | Rating], {Rating.POOR}, "is a Rating"),
+        (dict[Urgency | Rating, int], {Rating.POOR: 1}, "is a Rating"),
+        (Position | Width, Width(1), "is a Width, but would be read as a Position"),
         (Any, PAYMENT, "would be read as a dict"),
         (dict, {1: 2}, "other keys"),
         (str | date, date(2020, 1, 1), "would be read as a str"),
@@ -114,6 +134,34 @@ def test_what_would_be_read_as_something_else_is_refused(kind, value, message):
     with pytest.raises(ValueError, match=message) as raised:
         serializer.encode(model)
     assert "hidden" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "assigned"),
+    [
+        (str, "", SecretStr("hidden")),
+        (int, 100, 110.5),
+        (list[str], [], [CARD]),
+        (list[Payment], [], None),
+        (dict[str, Payment], {}, []),
+        ((str, None), "", None),
+    ],
+)
+def test_an_assigned_value_of_another_type_is_refused(kind, valid, assigned):
+    serializer, model = holding(kind, valid)
+    model.item = assigned  # By default, pydantic validates no assignment.
+    with pytest.raises(ValueError, match=r"Holder\.item") as raised:
+        serializer.encode(model)
+    assert "hidden" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "assigned"), [(Rating, 1), (Colour, "red"), (UUID | None, str(UUID(int=1))), (Decimal, 0.19)]
+)
+def test_an_assigned_text_or_number_may_stand_for_the_declared_type(kind, assigned):
+    serializer, model = holding(kind, assigned)
+    unvalidated = model.model_copy(update={"item": assigned})
+    assert serializer.decode(serializer.encode(unvalidated)) == model
 
 
 def test_a_field_that_is_read_from_elsewhere_is_refused():
@@ -140,6 +188,8 @@ def test_a_subclass_may_add_methods_but_no_fields():
         (HttpUrl, "https://example.com/a"),
         (Point, Point(1)),
         (bytes, b"text"),
+        (Any, Rating.POOR),
+        (Position | Width, Position(1)),
         ((str, Field("", exclude=True)), ""),
         (Annotated[str, AfterValidator(str.lower)], "A"),
         (datetime | int, datetime(2020, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
