@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from typing import Any
 
 import click
 from flask import Flask
@@ -10,6 +11,7 @@ from sqlalchemy import select
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from streamkeep.blocking import Job, Producer, QueueConsumer, Reject
+from streamkeep.serializers import JSON
 
 BOOTSTRAP = os.environ.get("STREAMKEEP_BOOTSTRAP", "localhost:7101")
 LIMIT_CENTS = 100_000
@@ -17,6 +19,11 @@ LIMIT_CENTS = 100_000
 
 class Base(DeclarativeBase):
     pass
+
+
+class OrderNumber(Base):
+    __tablename__ = "order_numbers"
+    id: Mapped[int] = mapped_column(primary_key=True)
 
 
 class Order(Base):
@@ -34,16 +41,16 @@ class Invoice(Base):
 app = Flask(__name__)
 app.config["SQLALCHEMY_DATABASE_URI"] = f"sqlite:///{Path('shop.db').absolute()}"
 db = SQLAlchemy(app, model_class=Base)
-producer = Producer(BOOTSTRAP, delivery_timeout_ms=10_000)
+producer = Producer(BOOTSTRAP, value_serializer=JSON, delivery_timeout_ms=10_000)
 producer.start()
 
 
 @app.post("/orders/<int:cents>")
 def place_order(cents: int) -> tuple[dict[str, int], int]:
-    db.session.add(order := Order(cents=cents))
+    db.session.add(number := OrderNumber())
     db.session.commit()
-    producer.send_and_wait("shop-orders", b"%d" % order.id)
-    return {"order": order.id}, 202
+    producer.send_and_wait("shop-orders", {"id": number.id, "cents": cents})  # This places the order.
+    return {"order": number.id}, 202
 
 
 @app.get("/invoices")
@@ -51,9 +58,10 @@ def list_invoices() -> dict[str, int]:
     return {str(each.order_id): each.cents for each in db.session.scalars(select(Invoice))}
 
 
-def bill(job: Job) -> None:
-    order = db.session.get_one(Order, int(job.value or b""))
-    db.session.merge(Invoice(order_id=order.id, cents=order.cents))  # A job may be repeated.
+def bill(job: Job[bytes, Any]) -> None:
+    order = db.session.merge(Order(**job.value))  # A job may be repeated.
+    db.session.commit()
+    db.session.merge(Invoice(order_id=order.id, cents=order.cents))
     if order.cents > LIMIT_CENTS:
         raise Reject("the card was declined")  # The end of the job's context discards the invoice.
     db.session.commit()
@@ -68,6 +76,6 @@ def create_tables() -> None:
 @app.cli.command("bill")
 @click.option("--until-empty", is_flag=True)
 def run_worker(*, until_empty: bool) -> None:
-    """Write an invoice for each order."""
-    with QueueConsumer(BOOTSTRAP, "shop-orders", queue="shop-billing") as queue:
+    """Store each order, and write its invoice."""
+    with QueueConsumer(BOOTSTRAP, "shop-orders", queue="shop-billing", value_serializer=JSON) as queue:
         queue.run(bill, concurrency=4, until="empty" if until_empty else None)

@@ -259,8 +259,9 @@ class Shop(WithWorkers):
         await self._post("/orders/")
 
     def _due(self):
-        """Return the cents of each order that must be billed."""
-        return {answer["order"]: cents for cents, answer in self.accepted.items()}
+        """Return the cents of each order that must be billed: each that was accepted or committed."""
+        accepted = {answer["order"]: cents for cents, answer in self.accepted.items()}
+        return self._select(self.orders) | accepted
 
     def _select(self, query):
         with closing(sqlite3.connect(self._home / "shop.db", timeout=DEADLINE_S)) as database:
@@ -287,10 +288,6 @@ class Django(Shop):
     name, guide, queue = "django", "docs/guides/django.md", "tasks.default"
     orders = "SELECT id, cents FROM django_shop_order"
     invoices = "SELECT order_id, cents FROM django_shop_invoice"
-
-    def _due(self):
-        """Every committed order, even if its request got no answer."""
-        return self._select(self.orders) | super()._due()
 
     async def is_finished(self, admin):
         is_sent = not self._select("SELECT id, result_id FROM streamkeep_results_outboxentry")

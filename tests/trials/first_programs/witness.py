@@ -35,7 +35,7 @@ def watch_flask():
     bill = shop.bill
 
     def noted(job):
-        note(int(job.value))
+        note(job.value["id"])
         bill(job)
 
     shop.bill = noted
