@@ -23,6 +23,7 @@ from django.utils import timezone
 from streamkeep._topics.denials import surely_unwritable
 from streamkeep._topics.task_calls import Call
 from streamkeep.blocking import Client, Producer, QueueConsumer, Schedule
+from streamkeep.blocking.portal import PORTAL
 from streamkeep.blocking.producer import close_quietly
 from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.security import Credentials, Tls
@@ -286,10 +287,19 @@ def _require_results(purpose: str) -> None:
         )
 
 
+def _close_senders() -> None:
+    """A sender that ended with its process would leave the entries of stored jobs, to be sent again.
+
+    Two threads may call this on a pool's SIGTERM, and both must wait, so a sender is removed only afterwards.
+    """
+    for alias, sender in list(_senders.items()):
+        sender.close()
+        _senders.pop(alias, None)
+
+
 @atexit.register
 def _close_producers() -> None:
-    while _senders:
-        _senders.popitem()[1].close()
+    _close_senders()
     while _producers:
         close_quietly(_producers.popitem()[1])  # Each `enqueue` has raised its own error.
 
@@ -300,4 +310,5 @@ def _on_setting_changed(*, setting: str, **_: object) -> None:
 
 
 setting_changed.connect(_on_setting_changed)
+PORTAL.at_child_exit.append(_close_senders)
 at_fork(after_in_child=_senders.clear)  # Their threads stay in the parent.

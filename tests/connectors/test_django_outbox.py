@@ -257,6 +257,34 @@ is_sending.wait()
     assert project.finish() == list(range(150))
 
 
+@pytest.mark.parametrize(
+    "forking",
+    [
+        "child = fork.Process(target=enqueue); child.start(); child.join()",
+        "with fork.Pool(1) as pool: pool.apply(enqueue)",
+    ],
+)
+def test_a_forked_child_that_ends_while_it_sends_repeats_no_task(project, forking):
+    project.migrate()
+    project.run(f"""
+import multiprocessing, threading, __main__
+from streamkeep_django import sender
+fork, is_stored = multiprocessing.get_context("fork"), threading.Event()
+def slowly(self, *arguments, outcome_of=sender.Sender._outcome_of):
+    outcome = outcome_of(self, *arguments)
+    is_stored.set()
+    time.sleep(0.5)
+    return outcome
+sender.Sender._outcome_of = slowly
+def enqueue():
+    echo.enqueue("once")
+    is_stored.wait()
+enqueue.__module__, __main__.enqueue = "__main__", enqueue
+{forking}
+""")
+    assert project.finish() == ["once"]
+
+
 def test_the_work_of_sending_a_task_does_not_grow_with_the_backlog(project):
     project.migrate()
     said = project.run("""
