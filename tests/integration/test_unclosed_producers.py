@@ -11,7 +11,7 @@ from streamkeep.testing import Cluster
 pytestmark = pytest.mark.process
 
 HEAD = """
-import asyncio, sys, threading
+import asyncio, contextlib, sys, threading
 import streamkeep, streamkeep.blocking as blocking
 bootstrap, topic = sys.argv[1:]
 
@@ -51,7 +51,18 @@ async def with_client():
         await main()
 asyncio.run(with_client())
 """,
+    "exit within a client": "with blocking.Client(bootstrap) as client: producer = send(client); sys.exit()",
+    "error within an asyncio client": """
+async def with_client():
+    global bootstrap
+    with contextlib.suppress(KeyError):
+        async with streamkeep.Client(bootstrap) as bootstrap:
+            await main()
+            raise KeyError
+asyncio.run(with_client())
+""",
     "asyncio.run": "asyncio.run(main())",
+    "closed loop": "loop = asyncio.new_event_loop(); loop.run_until_complete(main()); loop.close()",
     "stopped loop": "asyncio.new_event_loop().run_until_complete(main())",
     "loop in a daemon thread": """
 loop = asyncio.new_event_loop()
@@ -140,3 +151,18 @@ asyncio.run(leave())
     topic, process = start(cluster, program)
     assert process.communicate(timeout=60) == ("", "")
     assert [each.value for each in cluster.records(topic)] == [b"first", b"last"]
+
+
+def test_a_forked_child_delivers_on_a_loop_that_it_has_not_ended(cluster):
+    program = """
+import multiprocessing
+async def send_one():
+    producer = streamkeep.Producer(bootstrap)
+    await producer.start()
+    await producer.send(topic, b"only")
+work = lambda: asyncio.new_event_loop().run_until_complete(send_one())
+multiprocessing.get_context("fork").Process(target=work).start()
+"""
+    topic, process = start(cluster, program)
+    assert "Traceback" not in process.communicate(timeout=60)[1]
+    assert [each.value for each in cluster.records(topic)] == [b"only"]

@@ -32,6 +32,11 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 
+def is_interrupted() -> bool:
+    """Return whether the caller is cleaning up after Ctrl-C or a cancellation, and so must be quick."""
+    return isinstance(sys.exception(), KeyboardInterrupt | asyncio.CancelledError)
+
+
 class Client:
     """A connection to one cluster. Producers, consumers and admins that are given the same client share its
     connections and metadata.
@@ -89,10 +94,10 @@ class Client:
         """Close all connections. Calls that still use them fail with ClosedError or UnavailableError.
         Concurrent calls of `close` all wait until the client is closed.
 
-        Unless an exception is being handled, producers that are still open first deliver their buffers.
+        Producers that are still open first deliver their buffers, except after Ctrl-C or a cancellation.
         """
         try:
-            for flush in list(self._flushes) if sys.exception() is None else ():
+            for flush in () if is_interrupted() else list(self._flushes):
                 await flush()
         finally:
             await self._close()

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import random
-import sys
 from collections.abc import Sequence
 from functools import partial
 from typing import TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
-from streamkeep._cluster.client import BROKER_TIMEOUT_S
+from streamkeep._cluster.client import BROKER_TIMEOUT_S, is_interrupted
 from streamkeep._cluster.client import Client as LoopClient
 from streamkeep.blocking.handle import Handle
 from streamkeep.security import Credentials, Tls
@@ -70,9 +69,9 @@ class Client(Handle):
         """Close all connections. Calls that still use them fail with ClosedError or UnavailableError.
         Concurrent calls of `close` all wait until the client is closed.
 
-        Unless an exception is being handled, producers that are still open first deliver their buffers.
+        Producers that are still open first deliver their buffers, except after Ctrl-C.
         """
-        self._leave(self._close, delivers=sys.exception() is None)
+        self._leave(self._close, delivers=not is_interrupted())
 
     async def _close(self, *, delivers: bool) -> None:
         try:

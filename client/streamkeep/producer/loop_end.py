@@ -2,16 +2,19 @@
 
 asyncio has one hook for the end of a loop: `asyncio.run` first cancels all tasks and waits for them, and then
 closes the asynchronous generators. So each loop gets a generator, which delivers when it is closed. By then,
-no task can send any more.
+no task can send any more. A program that runs its loop by hand may only call `close`, so that is wrapped too.
 """
 
 from __future__ import annotations
 
 import asyncio
 import atexit
+import os
 import sys
 from collections.abc import AsyncGenerator
 from contextlib import suppress
+from functools import cache
+from types import ModuleType
 
 from streamkeep.producer.sender import Sender
 from streamkeep.producer.unseen import count_of_records
@@ -35,6 +38,21 @@ class _OpenSenders:
         self.process = this_process()
         self.senders: dict[Sender, None] = {}
         self.hook = self._wait_for_the_end()
+        self._close_loop = loop.close
+        loop.close = self._deliver_and_close  # type: ignore[method-assign]
+        if util := sys.modules.get("multiprocessing.util"):
+            _watch_child(util, os.getpid())
+
+    def _deliver_and_close(self) -> None:
+        try:
+            # No loop can run within another one.
+            if self.loop in _by_loop and not self.loop.is_running() and asyncio._get_running_loop() is None:
+                try:
+                    self.end_with_program()
+                finally:
+                    forget_loop(self.loop)
+        finally:
+            self._close_loop()
 
     async def _wait_for_the_end(self) -> AsyncGenerator[None, None]:
         with suppress(GeneratorExit):
@@ -106,8 +124,15 @@ def forget_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def was_program_interrupted() -> bool:
-    """Return whether the interpreter is exiting because of Ctrl-C."""
-    return isinstance(getattr(sys, "last_value", None), KeyboardInterrupt)
+    """Return whether the program is ending because of Ctrl-C."""
+    return isinstance(sys.exception() or getattr(sys, "last_value", None), KeyboardInterrupt)
+
+
+@cache
+def _watch_child(util: ModuleType, _process_id: int) -> None:
+    """Once for each process, make up for the `atexit` handlers that multiprocessing's children skip."""
+    if util.process.parent_process() is not None:
+        util.Finalize(None, _end_with_program, exitpriority=-1_000)  # after the program's own
 
 
 @atexit.register

@@ -144,9 +144,9 @@ def test_what_a_closed_shared_client_left_undelivered_is_told_at_once() -> None:
             world.fabric.cut_both("client", "broker-1")
             waiting = await producer.send("t", b"on its way")
             await world.sleep(1)
-            with pytest.raises(LookupError):
+            with pytest.raises(asyncio.CancelledError):
                 async with client:
-                    raise LookupError  # Otherwise closing would wait for the delivery.
+                    raise asyncio.CancelledError  # Otherwise closing would wait for the delivery.
             with pytest.raises(ClosedError):
                 async with asyncio.timeout(5):
                     await waiting
