@@ -39,6 +39,12 @@ def handling_stop_signals(on_signal: Callable[[], None]) -> AbstractContextManag
     return handling_signals(numbers, lambda _number: on_signal())
 
 
+def unclaimed_stop_signals() -> list[int]:
+    """Return those of SIGTERM and SIGINT that would end the program, since it has no handler of its own."""
+    handlers = {each: signal.getsignal(each) for each in _STOPS}
+    return [number for number, each in handlers.items() if each in _DEFAULTS or _is_of_asyncio_run(each)]
+
+
 @contextmanager
 def handling_signals(
     signals: Iterable[int], on_signal: Callable[[int], None]
@@ -48,7 +54,10 @@ def handling_signals(
 
     def restore() -> None:
         while numbers:
-            _restore(numbers.pop())
+            if _uncounted(signal.getsignal(number := numbers.pop())) is handle:
+                _restore(number)
+            else:  # The program has installed its own since, or this is a forked child.
+                _replaced.pop(number, None)
 
     def handle(number: int, _frame: FrameType | None) -> None:
         _handled.add(number)
@@ -150,8 +159,12 @@ def _is_own(number: int, handler: object) -> bool:
     """Return whether this handler of a signal is the program's own."""
     if not callable(handler) or handler in _DEFAULTS or number in _replaced:
         return False
-    # `asyncio.run` installs a handler of Ctrl-C in every program, and raises KeyboardInterrupt itself.
-    return not isinstance(getattr(getattr(handler, "func", None), "__self__", None), asyncio.Runner)
+    return not _is_of_asyncio_run(handler)
+
+
+def _is_of_asyncio_run(handler: object) -> bool:
+    """`asyncio.run` installs a handler of Ctrl-C in every program, and raises KeyboardInterrupt itself."""
+    return isinstance(getattr(getattr(handler, "func", None), "__self__", None), asyncio.Runner)
 
 
 @contextmanager

@@ -26,6 +26,7 @@ from streamkeep.queues.member import QueueMember
 from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions, check_number, whole_ms
 from streamkeep.queues.scheduler import Scheduler
+from streamkeep.queues.signals import deferring_signals
 from streamkeep.queues.threads import Handler
 from streamkeep.schedules.schedule import Schedule
 from streamkeep.security import Credentials, Tls
@@ -184,7 +185,8 @@ class QueueConsumer(Generic[K, V]):
         A job is acknowledged when its handler returns. If the handler raises, the job is retried with
         backoff; see also `Retry` and `Reject`. A coroutine function runs on the event loop, and a plain
         function in threads. If this call is cancelled, the running handlers are cancelled and their jobs are
-        released.
+        released. Unless the program handles them itself, SIGTERM and Ctrl-C call `stop` and `close`, and end
+        the program if it still runs five seconds later. A second signal has its usual effect at once.
 
         processes       run the handler in this many child processes instead, one job in each. A child that
                         dies or exceeds `max_processing_ms` fails only its job, and is replaced. Raises
@@ -207,8 +209,9 @@ class QueueConsumer(Generic[K, V]):
         stopped cannot run again, and raises StoppedError.
         """
         options = RunOptions(concurrency, processes, max_jobs_per_process, until, initializer, around)
-        with self._stop_cause.watching(is_bounded=bool(until)) as was_signalled:
-            await self._run(handler, options, was_signalled)
+        async with deferring_signals(self):
+            with self._stop_cause.watching(is_bounded=bool(until)) as was_signalled:
+                await self._run(handler, options, was_signalled)
 
     async def _run(
         self,
