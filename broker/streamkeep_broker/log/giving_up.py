@@ -42,8 +42,10 @@ class GivingUp:
         await self._free(log_dir, [log for log in log_dir.logs.values() if log.owner.leads])
         ends = choose_given_up(await self._overdue(log_dir), log_dir.directory.shortage_bytes)
         for log, end_offset in ends.items():
-            if end_offset > log.awaited_from:
+            # A mirror's source may be waiting for readers that are unknown here.
+            if end_offset > max(0 if log.is_mirror else log.awaited_from, log.owner.uploaded_end):
                 self._give_up(log, end_offset, log_dir)
+            log.owner.free_disk(end_offset)
         await self._free(log_dir, list(ends))
 
     async def _overdue(self, log_dir: OpenDirectory) -> dict[PartitionLog, list[Overdue]]:
@@ -77,5 +79,5 @@ class GivingUp:
 
 
 def _waits_on_disk(log: PartitionLog) -> bool:
-    """A tiered topic waits in the bucket. If its uploads are off, only its leader can move its start."""
-    return not log.keeps_segments or (log.backed_up_offset is None and log.owner.leads)
+    """Return whether it is waiting that keeps the log's overdue segments, and not a backup or a restore."""
+    return (log.tiered is not None or not log.keeps_segments) and not log.owner.is_being_restored

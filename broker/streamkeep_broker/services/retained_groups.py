@@ -16,6 +16,7 @@ from operator import itemgetter
 
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_broker.log.directories.open_directory import LOGS_PER_TURN
+from streamkeep_broker.log.filling import GivenUp
 from streamkeep_broker.log.partition_log import Key, PartitionLog
 from streamkeep_broker.log.retention import NOTHING_NEEDED, GroupProgress
 from streamkeep_broker.replication.partitions import Partitions
@@ -23,7 +24,12 @@ from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Clock
 from streamkeep_common.topics import OFFSETS_TOPIC
-from streamkeep_proto.v1.broker_pb2 import LATEST, READ_UNCOMMITTED, ListOffsetsRequest
+from streamkeep_proto.v1.broker_pb2 import (
+    LATEST,
+    READ_UNCOMMITTED,
+    DescribeLogDirsRequest,
+    ListOffsetsRequest,
+)
 from streamkeep_proto.v1.groups_pb2 import ListReadersRequest, ReaderPosition
 
 INTERVAL_S = 10.0
@@ -57,7 +63,31 @@ class RetainedGroups:
 
     async def update(self, logs: Sequence[PartitionLog]) -> None:
         """Set the `progress` of these logs."""
+        await self._follow_filling_disks(logs)
         await self._inquire(logs)
+
+    async def _follow_filling_disks(self, logs: Sequence[PartitionLog]) -> None:
+        """Stop waiting for what a follower has given up, but cannot delete.
+
+        A tiered replica may drop only what the bucket has, unless the leader moves the partition's start.
+        """
+        asked = {each.key for each in logs if each.owner.leads and each.keeps_segments}
+        stuck: dict[Key, PartitionLog] = {}
+        by_follower: defaultdict[int, list[Key]] = defaultdict(list)
+        for partition, image in self._partitions.images() if asked else ():
+            if partition.log.key in asked and partition.tier is not None and partition.tier.waits_on_disks:
+                stuck[partition.log.key] = partition.log
+                for follower in set(image.replicas) - {image.leader}:
+                    by_follower[follower].append(partition.log.key)
+
+        async def ask(follower: int, _keys: Sequence[Key]) -> None:
+            response = await self._peers.call(follower, methods.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest())
+            for replica in (each for directory in response.dirs for each in directory.replicas):
+                if (log := stuck.get((replica.topic_id, replica.partition))) is not None:
+                    end_offset = min(replica.given_up_end, log.high_watermark)
+                    log.given_up = max(log.given_up, GivenUp(end_offset, replica.given_up_time_ms))
+
+        await _ask_each(by_follower, ask)
 
     async def _inquire(self, logs: Sequence[PartitionLog]) -> _Inquiry:
         expires_s = self._clock.monotonic() + FRESH_S

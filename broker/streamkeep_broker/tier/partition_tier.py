@@ -104,6 +104,17 @@ class PartitionTier:
         return self.serves and self.state in SETTLED and pointer.start_offset <= offset < pointer.end_offset
 
     @property
+    def uploaded_end(self) -> int:
+        """The offset below which readers need no disk, or 0."""
+        return self.pointer.end_offset if self.serves and self.state is TierState.ACTIVE else 0
+
+    @property
+    def waits_on_disks(self) -> bool:
+        """Whether this replica leads, and records that wait for known readers have not been uploaded."""
+        leading = self.leading()
+        return leading is not None and leading.retention.waiting_end > self.pointer.end_offset
+
+    @property
     def recovery_problem(self) -> str:
         """Why writers, and readers of the bucket's records, must wait, or "" if they need not."""
         if self.state not in UNSETTLED:
@@ -179,7 +190,7 @@ class PartitionTier:
         self.state = tier_state(image, topic, log.partition, was_tiered=self.is_on or self.note is not None)
         self.is_leased = is_leased(image.tier_store, now_ms)
         self.limit_log()
-        self._release()
+        self._release(self.pointer.released_offset)
         self._inherit_gaps()
         self._forget_damage(range(log.start_offset))
         if is_new:  # another replica may have repaired what this one has found damaged
@@ -220,16 +231,26 @@ class PartitionTier:
             except OSError as error:  # the log directory reports a full or failed disk
                 _logger.debug("could not start a new segment of %s, will retry: %s", log.name, error)
 
-    def _release(self) -> None:
-        """Raise the log's own start over the segments that the pointer has released."""
+    def free_disk(self, end_offset: int) -> None:
+        """Free a filling disk of the overdue segments below `end_offset`, even if the bucket is down.
+
+        The uploaded ones go without being verified. The others go once the leader has moved the start.
+        """
+        self._release(min(end_offset, self.uploaded_end))
+        if end_offset > self.uploaded_end and self.serves and (leading := self.leading()) is not None:
+            leading.retention.hurry()
+            self.wake_manager()
+
+    def _release(self, end_offset: int) -> None:
+        """Raise the log's own start over the segments below `end_offset`, which the bucket has."""
         log, pointer = self.log, self.pointer
-        if not self.serves or pointer.released_offset <= log.log_start_offset:
+        if not self.serves or end_offset <= log.log_start_offset:
             return
         # Mending may need a released segment, and closes the active one to upload it again.
         if log.is_suspended or self.replica.is_truncating or self.must_mend:
             return
         # A segment's base offset has a producer snapshot, which an empty follower needs.
-        released = min(pointer.released_offset, log.high_watermark)
+        released = min(end_offset, log.high_watermark)
         segment = log.segments[segment_number(log.segments, released)]
         start_offset = max(segment.base_offset, pointer.start_offset)
         assert start_offset <= pointer.end_offset, "a local segment goes only below the pointer"

@@ -107,13 +107,13 @@ class Pointers:
         except NotReadyError:
             return
         job.began(again_at_s=now_s + self.retention_check_s)
-        if log.is_mirror:  # its link sends the start
-            return
         is_limited = (settings.retention_ms, settings.retention_bytes) != (FOR_EVER, FOR_EVER)
         expires = settings.deletes and is_limited and not log.defects
         now_ms = self.retention_clock.expiry_time_ms(settings.retention_ms)
-        job.want_start(retained_start(log, manifest, now_ms) if expires else 0)
-        overdue_end = retained_start(log, manifest, now_ms, waits=False) if expires else 0
+        if not log.is_mirror:  # whose link sends the start
+            job.want_start(retained_start(log, manifest, now_ms) if expires else 0)
+        may_wait = expires and settings.records_wait
+        overdue_end = retained_start(log, manifest, now_ms, waits=False) if may_wait else 0
         job.waiting_end = overdue_end if overdue_end > job.wanted_start else 0
 
 

@@ -72,7 +72,9 @@ def leak_the_local_start():
 
 def release_what_is_sealed():
     return patch.object(
-        PartitionTier, "_release", lambda self: self.log.adopt_log_start(self.log.segments[-1].base_offset)
+        PartitionTier,
+        "_release",
+        lambda self, end_offset: self.log.adopt_log_start(self.log.segments[-1].base_offset),
     )
 
 
