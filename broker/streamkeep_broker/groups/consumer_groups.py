@@ -27,6 +27,7 @@ from streamkeep_broker.groups.membership import (
     raise_epoch,
     resubscribe,
 )
+from streamkeep_broker.groups.offsets import uncommitted_topics
 from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.pending_offsets import blocking_transactions
 from streamkeep_broker.groups.presence import (
@@ -279,7 +280,8 @@ class ConsumerGroups:
 
     def remove(self, group: Group, member: Member, reason: LeaveReason.ValueType) -> None:
         """Remove the member from the group, free its partitions and end its session."""
-        self._store.write(leave(group, member, reason, now_ms=self._retention_clock.stamp_ms()))
+        now_ms, uncommitted = self._retention_clock.stamp_ms(), uncommitted_topics(group, self._topics)
+        self._store.write(leave(group, member, reason, now_ms=now_ms, uncommitted=uncommitted))
         self._end_session(
             group.name,
             member.member_id,

@@ -82,8 +82,9 @@ def state_of(group: Group) -> GroupState.ValueType:
     return GROUP_STABLE if group.is_stable else GROUP_RECONCILING
 
 
-def list_group(group: Group) -> GroupListing:
+def list_group(group: Group, topics: Topics) -> GroupListing:
     """Return the group's entry for ListGroups."""
+    uncommitted = map(topics.image.topics.get, group.record.uncommitted_topic_ids)
     return GroupListing(
         group=group.name,
         empty_since_ms=group.record.empty_since_ms,
@@ -92,6 +93,7 @@ def list_group(group: Group) -> GroupListing:
         members=group.member_count,
         is_classic=group.kind is GroupKind.CLASSIC,
         share_group=group.share_group,
+        uncommitted_topics=[each.name for each in uncommitted if each is not None],
     )
 
 

@@ -114,18 +114,29 @@ def resubscribe(
     return _update_member(group, member, about)
 
 
-def leave(group: Group, member: Member, reason: LeaveReason.ValueType, *, now_ms: int) -> list[Change]:
-    """Return the changes that remove the member and free its partitions."""
+def leave(
+    group: Group, member: Member, reason: LeaveReason.ValueType, *, now_ms: int, uncommitted: Sequence[bytes]
+) -> list[Change]:
+    """Return the changes that remove the member and free its partitions.
+
+    `uncommitted` comes from `offsets.uncommitted_topics`.
+    """
     gone = _departure(member, reason, now_ms)
     empty_since_ms = now_ms if len(group.members) == 1 else 0
     return [
-        raise_epoch(group, departure=gone, empty_since_ms=empty_since_ms),
+        raise_epoch(group, departure=gone, empty_since_ms=empty_since_ms, uncommitted=uncommitted),
         *(untie_idle(group, member) if reason == CLOSED_BY_PROGRAM else ()),
         *_forget(group, member),
     ]
 
 
-def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since_ms: int = 0) -> Change:
+def raise_epoch(
+    group: Group,
+    *,
+    departure: Departure | None = None,
+    empty_since_ms: int = 0,
+    uncommitted: Sequence[bytes] = (),
+) -> Change:
     """Return the change that increments the group epoch, which triggers a rebalance."""
     record = GroupRecord(
         protocol_type=group.record.protocol_type if group.is_permanent else CONSUMER,
@@ -134,6 +145,7 @@ def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since
         assignor=group.record.assignor,
         empty_since_ms=empty_since_ms,
         departures=_departures(group, departure),
+        uncommitted_topic_ids=uncommitted,
     )
     if group.kind is GroupKind.SHARE:  # Its members do not compete for partitions, so it never rebalances.
         record.assignment_epoch = record.group_epoch

@@ -36,9 +36,11 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.holds import may_retain_for
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.features import UNCOMMITTED_TOPICS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
-from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
+from streamkeep_common.waiting import WAIT_MS
+from streamkeep_proto.v1.group_records_pb2 import GroupRecord, OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
 PRODUCER_RETENTION_MS = 10 * 60_000
@@ -183,7 +185,11 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
     """
     changes = []
     read = set(read_topics(group, topics))
+    record = GroupRecord()
+    record.CopyFrom(group.record)
     for topic in partitions:
+        if topic.topic_id in record.uncommitted_topic_ids:
+            record.uncommitted_topic_ids.remove(topic.topic_id)
         if topic.topic_id in read:
             raise GroupSubscribedError(
                 f"group {group.name} is subscribed to {topics.name_of(topic.topic_id)}; "
@@ -195,7 +201,7 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
             for number in topic.partitions
             if (topic.topic_id, number) in group.offsets
         ]
-    return changes
+    return changes if record == group.record else [*changes, group_change(group.name, record)]
 
 
 def delete_group(group: Group) -> list[Change]:
@@ -220,6 +226,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     Those are its offsets in deleted topics, its records of idle producers, and the group itself once it has
     no offsets and has been empty for `retention_ms`. Other offsets stay, even if their records are gone: a
     reader without one could not tell that it has missed records. `surplus_groups` bounds their number.
+    A group that retention waits for, although it has no offsets, stays until that waiting would end.
     """
     expired = [partition for partition in group.offsets if partition[0] not in topics.image.topics]
     changes = [offset_change(group.name, *partition, None) for partition in expired]
@@ -227,7 +234,9 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
         kept_ms = retention_ms if record.member_id else PRODUCER_RETENTION_MS
         if not has_pending(record) and now_ms - record.updated_ms >= kept_ms:
             changes.append(producer_change(group.name, producer_id, None))
-    is_idle = _is_empty(group) and now_ms - group.record.empty_since_ms >= retention_ms
+    is_awaited = any(each in topics.image.topics for each in group.record.uncommitted_topic_ids)
+    empty_ms = now_ms - group.record.empty_since_ms
+    is_idle = _is_empty(group) and empty_ms >= retention_ms + (WAIT_MS if is_awaited else 0)
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))
     return changes
@@ -278,6 +287,17 @@ def subscribed_topics(group: Group, topics: Topics) -> Iterator[bytes]:
             yield topic.topic_id
     for classic in group.classic_members.values() if group.record.protocol_type == CONSUMER else ():
         yield from (it.topic_id for name in classic.subscribed or () if (it := topics.image.topic(name)))
+
+
+def uncommitted_topics(group: Group, topics: Topics) -> list[bytes]:
+    """Return the ids of the topics of which only its last member makes the group a known reader.
+
+    They were empty so far, or the program has failed before its first commit.
+    """
+    is_stored = topics.image.feature_level >= UNCOMMITTED_TOPICS_FEATURE_LEVEL
+    if group.member_count != 1 or group.is_permanent or not is_stored:
+        return []
+    return sorted(set(subscribed_topics(group, topics)) - {topic_id for topic_id, _ in group.offsets})
 
 
 def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffset) -> None:

@@ -1,7 +1,7 @@
 """Sums up how far the groups of a host have read some partitions, for retention. This module performs no I/O.
 
-A group is a reader of each topic in which it has an offset, or to which a member subscribes. Queues, the
-queues of share groups, sinks and Streams applications are all groups.
+A group is a reader of each topic in which it has an offset, or to which a member subscribes, or its last
+member did. Queues, the queues of share groups, sinks and Streams applications are all groups.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ class ReaderPositions:
             if topic_id in self._asked:
                 committed[topic_id].append(number)
                 self._add_commit(name, topic_id, number, commit)
-        for topic_id in {*committed, *subscribed_topics(group, self._topics)} & self._asked.keys():
+        read = {*committed, *subscribed_topics(group, self._topics), *group.record.uncommitted_topic_ids}
+        for topic_id in read & self._asked.keys():
             so_far = self._committed_by_all.get(topic_id, self._asked[topic_id][0])
             self._committed_by_all[topic_id] = so_far.intersection(committed[topic_id])
 

@@ -191,7 +191,7 @@ class GroupsService:
         groups = (group for group in self._selected(request) if group.name > request.after)
         listed = nsmallest(limit + 1, groups, key=lambda group: group.name)
         response = ListGroupsResponse(
-            groups=[list_group(group) for group in listed[:limit]],
+            groups=[list_group(group, self._host.topics) for group in listed[:limit]],
             more=len(listed) > limit,
             loading=self._host.is_loading,
         )

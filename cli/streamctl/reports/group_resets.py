@@ -242,6 +242,7 @@ def resets_table(planned: Sequence[Reset]) -> Table:
 async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> dict[TopicPartition, int]:
     """Return the group's committed offsets in the named partitions, after checking that they can be deleted.
 
+    A topic that the group has left before its first commit counts with offset 0, as it does for retention.
     Raises CommandError if the group or a partition does not exist.
     """
     committed = await _committed(cluster, group)
@@ -251,6 +252,10 @@ async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> d
         raise committed
     wanted = await named_partitions(cluster, names)
     planned = {each: committed[each].offset for each in wanted if each in committed}
+    if others := {each.topic for each in wanted} - {each.topic for each in committed}:
+        listed = (each for each in await cluster.admin.list_groups() if each.group == group)
+        uncommitted = others.intersection(name for each in listed for name in each.uncommitted_topics)
+        planned |= {each: 0 for each in wanted if each.topic in uncommitted}
     if planned:
         await cluster.admin.delete_group_offsets(group, planned, validate_only=True)
     return planned

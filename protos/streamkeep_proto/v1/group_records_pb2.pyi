@@ -291,6 +291,7 @@ class GroupRecord(_message.Message):
     EMPTY_SINCE_MS_FIELD_NUMBER: _builtins.int
     DEPARTURES_FIELD_NUMBER: _builtins.int
     CLASSIC_FIELD_NUMBER: _builtins.int
+    UNCOMMITTED_TOPIC_IDS_FIELD_NUMBER: _builtins.int
     protocol_type: _builtins.str
     """The members' protocol type: `consumer`, `queue`, `share` (from feature level 18 on), or in a classic group any name."""
     group_epoch: _builtins.int
@@ -311,6 +312,12 @@ class GroupRecord(_message.Message):
         group's generation.
         """
 
+    @_builtins.property
+    def uncommitted_topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """While it is empty: the ids of the topics that its last member subscribed to, and in which it had no offset;
+        from feature level 30 on. Retention waits for the group there.
+        """
+
     def __init__(
         self,
         *,
@@ -321,10 +328,11 @@ class GroupRecord(_message.Message):
         empty_since_ms: _builtins.int = ...,
         departures: _abc.Iterable[_groups_pb2.Departure] | None = ...,
         classic: Global___ClassicGroupRecord | None = ...,
+        uncommitted_topic_ids: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["classic", b"classic"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "departures", b"departures", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "protocol_type", b"protocol_type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "departures", b"departures", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "protocol_type", b"protocol_type", "uncommitted_topic_ids", b"uncommitted_topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1321,6 +1321,7 @@ class GroupListing(_message.Message):
     IS_CLASSIC_FIELD_NUMBER: _builtins.int
     SHARE_GROUP_FIELD_NUMBER: _builtins.int
     EMPTY_SINCE_MS_FIELD_NUMBER: _builtins.int
+    UNCOMMITTED_TOPICS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     state: Global___GroupState.ValueType
@@ -1337,6 +1338,10 @@ class GroupListing(_message.Message):
     """If this is a queue of a share group: that group, whose own protocol type is `share`."""
     empty_since_ms: _builtins.int
     """When the last member left, in ms since 1970-01-01 UTC; 0 = it has members, or never had one."""
+    @_builtins.property
+    def uncommitted_topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The topics that its last member subscribed to, and in which it had no offset. Retention waits for it there."""
+
     def __init__(
         self,
         *,
@@ -1347,10 +1352,11 @@ class GroupListing(_message.Message):
         is_classic: _builtins.bool = ...,
         share_group: _builtins.str = ...,
         empty_since_ms: _builtins.int = ...,
+        uncommitted_topics: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_since_ms", b"empty_since_ms", "group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty_since_ms", b"empty_since_ms", "group", b"group", "is_classic", b"is_classic", "members", b"members", "protocol_type", b"protocol_type", "share_group", b"share_group", "state", b"state", "uncommitted_topics", b"uncommitted_topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,20 +1,27 @@
 """Where nobody has set a retention, it waits for every reader that the cluster knows, unless a disk fills."""
 
 import asyncio
+from itertools import product
 from unittest.mock import patch
 
 import pytest
 
+from streamctl.cluster import Cluster
+from streamctl.reports.group_resets import plan_deletion
+from streamctl.reports.health import check_health
 from streamkeep import Consumer, Producer, QueueConsumer
 from streamkeep.errors import OffsetOutOfRangeError, UnavailableError
+from streamkeep_broker.groups.consumer_protocol import encode_subscription
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.tier import uploading
 from streamkeep_common.methods import LIST_READERS
 from streamkeep_common.topics import OFFSETS_TOPIC
 from tests.simulated.retention.test_named_groups import RECORD, SETTLE_S, T, World
 from tests.simulator.simulation import run_simulation
 from tests.simulator.tiers.world import shortened
+from tests.support.kafka.group_member import RawMember
 from tests.support.kafka.share_session import ACCEPT, RawSession, subscribe
 from tests.support.kafka.simulated import LISTENER, SimulatedClient
 
@@ -149,6 +156,58 @@ async def test_a_member_that_has_never_committed_is_a_reader(world):
         assert await world.start_offset() == 0
 
 
+async def stop_before_a_commit(world):
+    async with Consumer(world.client, group="g", idle_timeout_ms=1_000) as consumer:
+        await consumer.subscribe("t")
+        assert not [each async for each in consumer]
+        await consumer.commit()
+
+
+@simulated("alone", "beside another topic", "Kafka", **LISTENER)
+async def test_a_group_that_has_stopped_before_its_first_commit_is_a_reader(world, case):
+    await world.fill(0)
+    if case == "beside another topic":
+        await world.fill(0, "other")
+        await world.commit(0, place=("other", 0))
+    if case == "Kafka":
+        await world.commit(0, "first")  # This creates the topic of the offsets.
+        await world.admin.delete_groups(["first"])
+        client = SimulatedClient(world.cluster.fabric, "broker-1:9092")
+        member = await RawMember(client, "g", metadata=encode_subscription(["t"])).start()
+        assert not await member.leave()
+    else:
+        await stop_before_a_commit(world)
+    await world.append(3)
+    await world.pass_days(36)
+    assert await world.start_offset() == 0
+    assert [each.uncommitted_topics for each in await world.admin.list_groups()] == [["t"]]
+    await world.pass_days(2)
+    assert await world.start_offset() == 3
+    assert len(await world.admin.list_groups()) == (case == "beside another topic")
+
+
+@simulated()
+async def test_health_names_a_group_without_offsets_and_the_command_that_releases_its_records(world):
+    await world.fill(0)
+    await stop_before_a_commit(world)
+    await world.append(3)
+    await world.pass_days(8)
+    assert await world.start_offset() == 0
+    operator = Cluster(world.client, world.admin, warn=pytest.fail)
+    (notice,) = (each for each in await check_health(operator) if each.kind == "retention")
+    assert "keeps 3 records" in notice.problem and notice.command.endswith("group delete-offsets g t")
+    await world.admin.delete_group_offsets("g", await plan_deletion(operator, "g", ["t"]))
+    assert await world.start_offset() == 3
+
+
+@simulated()
+async def test_a_group_stores_nothing_that_the_last_release_cannot_load_before_the_upgrade(world):
+    await world.fill(0)
+    with patch("streamkeep_broker.groups.offsets.UNCOMMITTED_TOPICS_FEATURE_LEVEL", 1_000):
+        await stop_before_a_commit(world)
+    assert [each.uncommitted_topics for each in await world.admin.list_groups()] == [[]]
+
+
 @simulated("queue", "share group", **LISTENER)
 async def test_records_wait_from_the_first_unfinished_job_on(world, kind):
     await world.fill(0)
@@ -279,6 +338,39 @@ async def test_a_filling_disk_gives_up_the_oldest_records_before_it_refuses_a_pr
     assert 0 < starts["t"] < 20 and starts["younger"] == starts["named"] == 0
     assert (await world.replica(small)).given_up_end == starts["t"]
     assert await world.start_offset() == (starts["t"] if role == "leader" else 0)
+    assert world.is_in_sync()
+
+
+@simulated(
+    *product(["leader", "follower"], ["tier is off", "bucket is down", "bucket fails after the upload"]),
+    brokers=3,
+    min_free_bytes=str(MIB // 2),
+)
+async def test_records_that_cannot_wait_in_the_bucket_fill_no_disk(world, case):
+    role, fault = case
+    is_uploaded = fault == "bucket fails after the upload"
+    await world.fill(1, tier="on")
+    await world.fill(0, "busy", tier="off")
+    await world.commit(0)
+    await world.until(lambda: world.pointer("t").end_offset == 1, "records are uploaded")
+    if fault == "tier is off":
+        await world.alter(tier="off")
+    world.bucket.is_down = fault == "bucket is down"
+    with patch.object(uploading, "OBJECT_BYTES", MIB), patch.object(uploading, "BLOCK_BYTES", MIB):
+        await world.write("t", 20)
+        await world.until(lambda: not is_uploaded or world.pointer("t").end_offset == 21, "all are uploaded")
+    world.bucket.is_down = fault != "tier is off"
+    await world.pass_days(8)
+    small = world.leader("t") if role == "leader" else world.leader("t") % 3 + 1
+    disk = world.cluster.brokers[small].disk
+    disk.set_capacity(disk.used() + 2 * MIB)
+    with patch.object(LogDirectory, "_become_full") as became_full:
+        for _ in range(18):
+            await world.write("busy", 1)
+            await asyncio.sleep(2)
+    assert not became_full.called
+    assert 1 < world.log(small, "t").log_start_offset < 21
+    assert (await world.start_offset() == 0) == is_uploaded, "what the bucket has goes on waiting there"
     assert world.is_in_sync()
 
 

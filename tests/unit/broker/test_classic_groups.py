@@ -97,7 +97,7 @@ class World:
         return members
 
     def _new_machine(self):
-        return ClassicGroup("g", self, lambda: str(next(self._numbers)), self.now_s)
+        return ClassicGroup("g", self, Topics(), lambda: str(next(self._numbers)), self.now_s)
 
 
 class Member:

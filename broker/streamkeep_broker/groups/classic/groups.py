@@ -55,7 +55,7 @@ class ClassicGroups:
         now_s = self._clock.monotonic() + self._environment.takeover_s()
         for group in self._store.groups:
             if group.classic_members:
-                self._machines[group.name] = ClassicGroup(group.name, self._store, self._new_uuid, now_s)
+                self._machines[group.name] = self._new_machine(group.name, now_s)
 
     def stop(self, error: StreamkeepError) -> None:
         """Fail all waiting requests with `error`."""
@@ -177,7 +177,10 @@ class ClassicGroups:
     def _machine(self, name: str) -> ClassicGroup:
         """Return the group's state machine, or a new, unregistered one if the group has none."""
         known = self._machines.get(name)
-        return known or ClassicGroup(name, self._store, self._new_uuid, self._clock.monotonic())
+        return known or self._new_machine(name, self._clock.monotonic())
+
+    def _new_machine(self, name: str, now_s: float) -> ClassicGroup:
+        return ClassicGroup(name, self._store, self._environment.topics, self._new_uuid, now_s)
 
     def _new_uuid(self) -> str:
         return str(UUID(bytes=self._environment.rng.randbytes(16), version=4))

@@ -37,7 +37,9 @@ from streamkeep_broker.groups.classic.requests import (
 )
 from streamkeep_broker.groups.group import CONSUMER, ClassicMember, Group, GroupKind
 from streamkeep_broker.groups.membership import MAX_DEPARTURES
+from streamkeep_broker.groups.offsets import uncommitted_topics
 from streamkeep_broker.groups.records import Change, classic_member_change, group_change
+from streamkeep_broker.groups.topics import Topics
 from streamkeep_common.errors import (
     FencedInstanceError,
     GroupFullError,
@@ -104,10 +106,13 @@ class ClassicGroup:
     replicated.
     """
 
-    def __init__(self, name: str, records: Records, new_uuid: Callable[[], str], now_s: float) -> None:
+    def __init__(
+        self, name: str, records: Records, topics: Topics, new_uuid: Callable[[], str], now_s: float
+    ) -> None:
         """Create the state machine. The sessions of members that are already stored start at `now_s`."""
         self.name = name
         self._records = records
+        self._topics = topics
         self._new_uuid = new_uuid
         self.last_seen_s = dict.fromkeys(self._members, now_s)
         self.phase_started_s = now_s
@@ -280,6 +285,7 @@ class ClassicGroup:
         was_empty, state = not self._members, self.state
         record = self._preparing(reason)
         record.protocol_type, record.empty_since_ms = protocol_type, 0
+        del record.uncommitted_topic_ids[:]
         self._write_member(member, previous, record)
         if state != CLASSIC_PREPARING_REBALANCE:
             self._begin_join_phase(now)
@@ -504,6 +510,7 @@ class ClassicGroup:
         if len(self._members) == 1:
             record.group_epoch = record.assignment_epoch = record.group_epoch + 1
             record.empty_since_ms = now.ms
+            record.uncommitted_topic_ids[:] = uncommitted_topics(self.group, self._topics)
             record.classic.CopyFrom(ClassicGroupRecord(state=CLASSIC_EMPTY))
         departure = Departure(
             member_id=member_id,

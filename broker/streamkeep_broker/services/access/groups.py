@@ -111,7 +111,10 @@ def visible_page(resource_type: str, items: str, name: str, owner: str = "") -> 
 async def _list_groups(caller: Caller, request: ListGroupsRequest, proceed: Proceed) -> Any:
     if caller.info.is_broker and (request.share_group or request.lists_configured):
         return await proceed(request)
-    return await visible_page(GROUP, "groups", "group", "share_group")(caller, request, proceed)
+    response = await visible_page(GROUP, "groups", "group", "share_group")(caller, request, proceed)
+    for group in (each for each in response.groups if each.uncommitted_topics):
+        await keep_visible(group.uncommitted_topics, caller.sees_topic)
+    return response
 
 
 def check_reads_all(caller: Caller, topics: Sequence[TopicOffsets | TopicPartitions]) -> Refusal:

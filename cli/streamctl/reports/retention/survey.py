@@ -168,6 +168,9 @@ def _of_commits(group: GroupListing, commits: Commits, policies: Mapping[str, Po
             )
         if not is_provisional:
             readers[topic].offsets[number] = commit.offset
+    for topic in (set(group.uncommitted_topics) & policies.keys()) - readers.keys():
+        if policies[topic].unset:
+            readers[topic] = Reader(name, kind, policies[topic], is_stopped=True)
     yield from readers.values()
 
 
