@@ -14,8 +14,11 @@ from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep import Admin
+from streamkeep_broker.log.directories.inventory import take_inventory
 from streamkeep_common.image import MIN_FEATURE_LEVEL, SnapshotBuilder
 from streamkeep_common.image.apply import LOST_EPOCHS, LOST_PRODUCER_IDS
+from streamkeep_common.seams.real.disk import RealDisk
+from streamkeep_coordinator.metadata.rebuild import rebuild
 from streamkeep_proto.v1.metadata_pb2 import HOLD_RECOVERY, MetadataSnapshot
 from tests.compat import cluster_program
 from tests.compat.mixed_cluster import MixedCluster, Release
@@ -117,6 +120,18 @@ async def test_the_last_release_replays_an_upgrade_that_renamed_topics(tmp_path)
     released = image_of(await Release("0.8.0", tmp_path).run("replay", tmp_path / active.name))
     assert replace(released, terms=()) == replace(cluster_program.replayed(tmp_path / active.name), terms=())
     assert set(NEW_NAMES.values()) <= set(released.topic_ids)
+
+
+@pytest.mark.process
+async def test_a_rebuild_does_not_take_a_renamed_topic_for_the_internal_one(tmp_path):
+    told = unpacked("0.1.0/cluster", tmp_path)
+    async with todays_servers(tmp_path, told) as cluster:
+        await cluster.start(cluster.servers)
+        await check_contents(cluster, told)
+    rebuilt = rebuild([take_inventory(RealDisk(), tmp_path / each.name) for each in cluster.brokers])
+    names = {NEW_NAMES.get(topic, topic) for topic in told["contents"]["records"]}
+    assert {each.name for each in rebuilt.topics if not each.is_internal} == names
+    assert rebuilt.signs_of_omission == []
 
 
 @pytest.mark.process

@@ -50,9 +50,9 @@ class ReplicaLogs:
         if log is not None:
             _check_epoch(log, image)
             log.settings = settings
-            if log.topic in INTERNAL_TOPICS:
-                # An upgrade renames a user's topic that had this name, but its directories keep the old one.
-                log.topic = topic.name
+            if log.topic in INTERNAL_TOPICS and log.topic != topic.name:
+                # An upgrade has renamed a user's topic that had this name.
+                self._logs.rename_topic(log, topic.name)
             # The broker may have been killed after it created the log, and before it reported the loss.
             return HostedLog(
                 log, is_lost=self._is_expected_to_have_data(image) and self._logs.is_still_lost(log)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError, read_identity
+from streamkeep_broker.log.directories.name_note import read_topic_name
 from streamkeep_broker.log.directories.origin_note import read_origin
 from streamkeep_broker.log.directories.partition_name import ORPHANED_SUFFIX, parse_directory_name
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
@@ -31,7 +32,7 @@ def take_inventory(disk: Disk, path: Path) -> Inventory:
     trimmed = _trimmed(disk, path, names) if may_lack_notes else set()
     logs = [
         InventoryLog(
-            parsed.topic,
+            read_topic_name(disk, path / name) or parsed.topic,
             parsed.topic_id,
             parsed.partition,
             _leader_epoch(disk, path / name),

@@ -14,6 +14,7 @@ replace-segments                  the intent to install that output (see `compac
 begin-anew                        the intent to discard the whole log (see `full_truncation`)
 mirror                            the latest truncation that a mirror's log has applied (see `cut_epoch`)
 origin                            the first id of a restored or mirrored topic (see `origin_note`)
+topic-name                        the topic's name, if an upgrade has changed it (see `name_note`)
 tier                              where the log continues in a bucket (see `tier_note`)
 log-damage, tier-damage           damage that was found and is not repaired yet (see `damage_notes`)
 lost                              a marker: this log replaces one whose files were lost
