@@ -25,7 +25,7 @@ from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
 from streamkeep.mirror.planning import is_tiered
 from streamkeep.mirror.progress.points import covers, partitions_of
 from streamkeep.mirror.progress.queue_states import partial_queues
-from streamkeep.mirror.sources.cluster import PLAIN_QUEUE_BYTES, WHOLE_QUEUE_BYTES, source_topic
+from streamkeep.mirror.sources.cluster import QUEUE_STATE_BYTES, WHOLE_QUEUE_BYTES, source_topic
 from streamkeep.mirror.sources.packed import PointTaker
 from streamkeep.mirror.sources.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
@@ -272,7 +272,7 @@ class _Creation:
             topic_ids=[each.topic_id for each in await self.select()],
             groups=["*"],
             exclude_groups=[f"{STATE_PREFIX}*", f"{DRILL_PREFIX}*"],
-            queue_state_bytes=PLAIN_QUEUE_BYTES,
+            queue_state_bytes=QUEUE_STATE_BYTES,
             packed_queue_bytes=WHOLE_QUEUE_BYTES,
             knows_share_groups=True,
         )

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import NamedTuple
 
 from streamkeep.backup import findings, stored
@@ -22,11 +21,9 @@ from streamkeep.backup.reports import (
     no_progress,
 )
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import CorruptLogError
 from streamkeep_common.findings import Finding
 from streamkeep_common.seams.bucket import StoredObject
-from streamkeep_common.tier.manifests import decode_manifest
-from streamkeep_common.tier.names import generation_of, parse_manifest_name, parse_topic_folder
+from streamkeep_common.tier.names import generation_of, parse_topic_folder
 
 
 async def prune_copies(
@@ -224,7 +221,7 @@ class _Survey:
         keeping = self._bits_of(self.kept)
         unused = {key for key in self.sizes if not self._users.get(key, 0) & keeping}
         recent = (unused - self._users.keys()) & self._recent
-        spared = unused & (self._claimed | await self._with_listed(recent, self.sizes))
+        spared = unused & (self._claimed | recent)
         self.unneeded = sorted(unused - spared)
         return len(spared)
 
@@ -313,26 +310,6 @@ class _Survey:
                 advice=f"Nothing was deleted. Copy that backup again, or remove it with --name {copy.name}.",
             ) from None
         return error.message
-
-    async def _with_listed(self, keys: set[str], existing: Container[str]) -> set[str]:
-        """Add what the manifests among `keys` list. Earlier releases copy these first, and make no claim."""
-        found, due = set(keys), sorted(each for each in keys if parse_manifest_name(each.rpartition("/")[2]))
-        while due:
-            key = due.pop()
-            try:
-                data = await self.archive.request(partial(self.archive.bucket.get, self.folder + key))
-                manifest = decode_manifest(data, self.folder + key)
-            except UnreadableObjectError:
-                continue  # The listing still shows what an earlier prune has deleted.
-            except CorruptLogError as error:
-                advice = "Nothing was deleted. No finished copy needs this manifest, so you can delete it."
-                raise BackupError(error.message, advice=advice) from None
-            prefix = key.removesuffix(manifest.name)
-            found.update(prefix + each.name for each in manifest.objects)
-            if (base := prefix + manifest.base) in existing and base not in found:
-                found.add(base)
-                due.append(base)
-        return found
 
 
 def _own_folder(archive: Archive, folder: str) -> BackupError:

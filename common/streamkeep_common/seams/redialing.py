@@ -158,7 +158,7 @@ class RedialingChannel:
             if identity is None or not identity.is_expected_cluster:
                 return False
         check = await _ask(link, _CHECK_ADDRESS, CheckAddressRequest(address=self._address))
-        return check is None or not check.is_another_server
+        return check is not None and not check.is_another_server
 
     def _add_link(self, ips: Sequence[str]) -> Link:
         self._check_open()
@@ -184,7 +184,7 @@ def pause_s(failing_s: float) -> float:
 
 
 async def _ask(link: Link, method: UnaryMethod[Q, R], request: Q) -> R | None:
-    """Return the answer, or None if the server does not serve this call. Raises RpcError if none answers."""
+    """Return the answer, or None if the server refuses this call. Raises RpcError if none answers."""
     try:
         return await link.call(method, request, timeout_s=CONNECT_TIMEOUT_MS / 1_000)
     except RpcError as error:

@@ -123,6 +123,17 @@ async def test_another_server_of_the_cluster_at_the_last_known_address_gets_no_c
     assert (error.status, cause_of(error), world.callers) == (Status.UNAVAILABLE, Cause.NAME, [])
 
 
+@pytest.mark.parametrize("is_tls", [False, True])
+async def test_a_server_that_does_not_say_who_it_is_gets_no_call(world, names, wire, is_tls):
+    def refuse(_address):
+        raise RpcError(Status.UNIMPLEMENTED, "no such method")
+
+    _, channel = await start(world, names, is_tls=is_tls, is_another_server=refuse)
+    names.fault = "denies"
+    error = await failure_of(principal(channel.open(wire)))
+    assert (error.status, cause_of(error), world.callers) == (Status.UNAVAILABLE, Cause.NAME, [])
+
+
 @pytest.mark.parametrize("is_another", [False, True])
 async def test_asking_who_answers_needs_no_login(world, names, wire, is_another):
     options = {"tls_mode": "require", "authentication": "certificate,scram"}

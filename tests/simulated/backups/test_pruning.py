@@ -1,12 +1,12 @@
 """A prune leaves exactly what copying the remaining backups would, and never harms a listed copy."""
 
 import asyncio
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from unittest.mock import patch
 
 import pytest
 
-from streamkeep.backup import BackupError, claims, copy_backup, prune_copies, verify_backup, verifying
+from streamkeep.backup import BackupError, claims, copy_backup, prune_copies, verify_backup
 from streamkeep_common.seams.bucket import BucketDeniedError
 from streamkeep_common.tier import manifests
 from tests.simulator.backups.world import with_a_bucket
@@ -122,23 +122,6 @@ async def test_a_copy_that_overlaps_a_prune_at_any_moment_ends_whole(world):
         assert await verified(vault) == names[1::2]
 
     await asyncio.gather(*map(overlap, range(-30, 30)))
-
-
-@with_a_bucket
-async def test_a_copy_without_a_claim_keeps_what_its_manifests_list(world):
-    names = await four_backups(world)
-    vault, store = await vault_with(world, names[::3]), verifying.Backup.store
-
-    async def prune_and_store(backup):
-        await prune_copies(vault, keep=1)
-        await store(backup)
-
-    with (
-        patch.object(verifying, "claimed", lambda *_: nullcontext()),
-        patch.object(verifying.Backup, "store", prune_and_store),
-    ):
-        await copy_backup(world.archive(), vault, names[1])
-    assert await verified(vault) == names[1::2]
 
 
 @with_a_bucket

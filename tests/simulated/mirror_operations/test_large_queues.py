@@ -127,14 +127,6 @@ def test_every_command_counts_the_jobs_at_risk_before_a_partial_copy_is_used(cau
         story()
 
 
-@in_two_regions
-async def test_a_switchover_moves_whole_what_a_source_without_packing_can_export(regions):
-    with old_source():
-        config, _ = await mirrored(regions)
-        assert said(await regions.operate(switchover, config)) == []
-    await run_due_job(regions.west)
-
-
 @with_a_bucket
 async def test_a_backup_has_a_large_queue_whole_or_counts_the_jobs_at_risk(world):
     await world.create_topic("jobs", 1)

@@ -39,12 +39,7 @@ from streamkeep.mirror.operations.steps import (
 )
 from streamkeep.mirror.operations.survey import Survey, unselected_groups
 from streamkeep.mirror.progress.points import group_names, partitions_in, selected_groups
-from streamkeep.mirror.sources.cluster import (
-    PLAIN_QUEUE_BYTES,
-    WHOLE_QUEUE_BYTES,
-    ClusterSource,
-    source_topic,
-)
+from streamkeep.mirror.sources.cluster import WHOLE_QUEUE_BYTES, ClusterSource, source_topic
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_common.findings import Severity, messages
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -84,7 +79,7 @@ async def switchover(
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
         mirrors = [each for each in moving if each.mirror.state != TOPIC_WRITABLE]
-        reading = ClusterSource(source, config, queue_bytes=WHOLE_QUEUE_BYTES, plain_bytes=PLAIN_QUEUE_BYTES)
+        reading = ClusterSource(source, config, queue_bytes=WHOLE_QUEUE_BYTES)
         async with aclosing(reading), StoredPoints(destination, config.name) as stored:
             survey = Survey(config, reading, destination, stored, topics)
             if mirrors:

@@ -44,9 +44,7 @@ from streamkeep_proto.v1.settings_pb2 import FROM_TOPIC
 POINT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 5.0
 QUEUE_STATE_BYTES = 16 * KIB
-"""The largest state of a work queue that a running link copies in the plain form, every second."""
-PLAIN_QUEUE_BYTES = 1_024 * KIB
-"""The same for a switchover or a backup."""
+"""The largest state of a work queue that is copied in the plain form, which a link does every second."""
 WHOLE_QUEUE_BYTES = MAX_QUEUE_BYTES
 """The largest state that is copied at all. It is packed if it is too large for the plain form."""
 
@@ -55,19 +53,11 @@ class ClusterSource:
     """Implements `Source` with a client of a Streamkeep cluster. Closing it leaves the client open.
 
     A restore point has the whole state of each work queue that needs at most `queue_bytes`. The state is
-    packed if it needs more than `plain_bytes`.
+    packed if it needs more than QUEUE_STATE_BYTES.
     """
 
-    def __init__(
-        self,
-        client: Client,
-        config: LinkConfig,
-        *,
-        queue_bytes: int = WHOLE_QUEUE_BYTES,
-        plain_bytes: int = QUEUE_STATE_BYTES,
-    ) -> None:
+    def __init__(self, client: Client, config: LinkConfig, *, queue_bytes: int = WHOLE_QUEUE_BYTES) -> None:
         self._queue_bytes = queue_bytes
-        self._plain_bytes = min(plain_bytes, queue_bytes)
         self._points = PointTaker(self._ask_for_point)
         self._client = client
         self._admin = admin_of(client)
@@ -86,7 +76,7 @@ class ClusterSource:
             topic_ids=[each.topic_id for each in topics],
             groups=self._config.groups,
             exclude_groups=[f"{STATE_PREFIX}*", *self._config.exclude_groups][:MAX_PATTERNS],
-            queue_state_bytes=self._plain_bytes,
+            queue_state_bytes=min(QUEUE_STATE_BYTES, self._queue_bytes),
             packed_queue_bytes=self._queue_bytes,
             knows_share_groups=True,
         )

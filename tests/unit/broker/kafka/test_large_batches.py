@@ -13,7 +13,14 @@ from streamkeep_broker.kafka.wire.records import FETCH, FetchableTopicResponse, 
 from streamkeep_common.errors import InvalidBatchError
 from streamkeep_common.records import Codec, compress
 from tests.support.kafka.batches import Row, altered, kafka_batch
-from tests.support.kafka.conversion import NOW_MS, as_stored, finish, for_kafka, frame_of, to_columns
+from tests.support.kafka.conversion import (
+    as_stored,
+    finish,
+    for_kafka,
+    frame_of,
+    steps_of,
+    to_columns,
+)
 
 BUFFERED = [Codec.LZ4, Codec.ZSTD]
 LIMITS = {"room_bytes": 2**30, "stops_at": 0}
@@ -21,12 +28,6 @@ LIMITS = {"room_bytes": 2**30, "stops_at": 0}
 
 def at_once(batch):
     return produced.accept_at_once(unpack_batch_header(batch[:]), batch)
-
-
-def steps_of(batch, *, keeps_rows):
-    return produced.convert_produced(
-        unpack_batch_header(batch[:]), batch, now_ms=NOW_MS, keeps_rows=keeps_rows
-    )
 
 
 @pytest.mark.parametrize("codec", BUFFERED)
