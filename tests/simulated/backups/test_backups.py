@@ -10,7 +10,8 @@ from unittest.mock import patch
 import pytest
 
 from streamctl.reports.health import ClusterState, problems
-from streamkeep import Admin, Consumer, Producer, QueueConsumer
+from streamkeep import Consumer, Producer, QueueConsumer
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep.backup import (
     Archive,
@@ -258,7 +259,7 @@ async def test_the_latest_records_include_those_of_partitions_that_were_added_af
 
 @with_a_bucket
 async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
-    describe_topics, list_topics = creating.describe_topics, Admin.list_topics
+    describe_topics, list_topics = creating.describe_topics, ClusterAdmin.list_topics
 
     async def without_the_secret(client, wanted):
         return await describe_topics(client, lambda each: "secret" not in each.name and wanted(each))
@@ -272,7 +273,7 @@ async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
     assert not (await world.back_up()).warnings
     with (
         patch.object(creating, "describe_topics", without_the_secret),
-        patch.object(Admin, "list_topics", visible),
+        patch.object(ClusterAdmin, "list_topics", visible),
     ):
         (warning,) = (await world.back_up()).warnings
         assert "secret" in warning
