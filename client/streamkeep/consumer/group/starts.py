@@ -11,9 +11,15 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.options import GroupStart
 from streamkeep.consumer.partition_reader import BEGINNING
 from streamkeep.groups.membership import AssignedPartition
+from streamkeep.groups.offsets import fetch_offsets
 from streamkeep.offsets import AtTime, Isolation, list_offsets
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownTopicError
+from streamkeep_common.errors import (
+    OffsetOutOfRangeError,
+    StreamkeepError,
+    UnknownGroupError,
+    UnknownTopicError,
+)
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
@@ -109,11 +115,16 @@ class GroupStarts:
         self, without_offset: list[TopicPartition], *, timeout_s: float
     ) -> dict[TopicPartition, int | StreamkeepError]:
         """Look up the start offsets of partitions without a committed offset: their end offsets, or the
-        offsets at the start time if `start` is a timedelta.
+        offsets at their topics' start times.
 
         A partition with no record that recent starts at its end. The end offsets are looked up first, so that
         records written between the two lookups are not skipped.
         """
+        if not without_offset:
+            return {}
+        times_ms = await self._start_times_ms({each.topic for each in without_offset}, timeout_s=timeout_s)
+        if isinstance(times_ms, StreamkeepError):
+            return _settled(dict.fromkeys(without_offset, times_ms))
         ends = await list_offsets(
             self._client,
             dict.fromkeys(without_offset, "latest"),
@@ -121,15 +132,35 @@ class GroupStarts:
             isolation=self._isolation,
         )
         answers = dict(ends)
-        if isinstance(self._start, timedelta):
-            asked = dict.fromkeys(without_offset, AtTime(ago_ms(self._start, self._client.clock)))
-            answers = await list_offsets(self._client, asked, timeout_s=timeout_s, isolation=self._isolation)
+        if asked := {each: AtTime(times_ms[each.topic]) for each in without_offset if each.topic in times_ms}:
+            answers |= await list_offsets(self._client, asked, timeout_s=timeout_s, isolation=self._isolation)
         return _settled(
             {
                 each: answer if isinstance(answer, StreamkeepError) or answer.offset >= 0 else ends[each]
                 for each, answer in answers.items()
             }
         )
+
+    async def _start_times_ms(
+        self, topics: set[str], *, timeout_s: float
+    ) -> dict[str, int] | StreamkeepError:
+        """Return the time from which to read each topic, unless that is its end.
+
+        A group that has offsets in a topic has been reading it since the oldest of their commits at least. So
+        it misses nothing in a partition that was added while it was down.
+        """
+        found = (await fetch_offsets(self._client, {self._group: ()}, timeout_s=timeout_s))[self._group]
+        if isinstance(found, UnknownGroupError):
+            found = {}
+        if isinstance(found, StreamkeepError):
+            return found
+        times_ms: dict[str, int] = {}
+        if isinstance(self._start, timedelta):
+            times_ms = dict.fromkeys(topics, ago_ms(self._start, self._client.clock))
+        for (topic, _), committed in found.items():
+            if topic in topics and (time_ms := committed.commit_time_ms):
+                times_ms[topic] = min(time_ms, times_ms.get(topic, time_ms))
+        return times_ms
 
 
 def _settled(

@@ -124,3 +124,18 @@ def test_a_program_that_commits_and_fails_on_its_first_record_reads_it_again(hoo
             assert await values(consumer) == [b"first"]
 
     on_a_cluster(program)
+
+
+def test_a_partition_that_is_added_while_the_group_is_down_loses_nothing():
+    async def program(client, _cluster, _simulation):
+        async with member(client) as consumer:
+            await consumer.subscribe("t")
+            assert await values(consumer) == []
+        await Admin(client).add_partitions("t", 2)
+        async with Producer(client) as producer:
+            await producer.send_and_wait("t", b"between runs", partition=1)
+        async with member(client) as consumer:
+            await consumer.subscribe("t")
+            assert await values(consumer) == [b"between runs"]
+
+    on_a_cluster(program)
