@@ -59,6 +59,7 @@ def list_invoices() -> dict[str, int]:
 
 
 def bill(job: Job[bytes, Any]) -> None:
+    assert job.value is not None, "the view sends no tombstones"
     order = db.session.merge(Order(**job.value))  # A job may be repeated.
     db.session.commit()
     db.session.merge(Invoice(order_id=order.id, cents=order.cents))

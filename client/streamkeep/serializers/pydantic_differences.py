@@ -117,9 +117,9 @@ def _written_names(kind: Any) -> list[str]:
 def _is_same(sent: Any, read: Any) -> bool:
     if isinstance(sent, datetime) and sent.utcoffset() is not None:
         sent = sent.astimezone(UTC)  # An ambiguous local time is never equal to a time in another zone.
-    kind: Any = type(sent)
+    compare: object = type(sent).__eq__
     is_equal = sent == read
-    if kind is type(read) and (kind.__eq__ is object.__eq__ or not isinstance(is_equal, bool)):
+    if type(sent) is type(read) and (compare is object.__eq__ or not isinstance(is_equal, bool)):
         return True  # The class cannot tell, as for an iterator or an array.
     return bool(is_equal) or (sent != sent and read != read)  # noqa: PLR0124 - NaN
 
