@@ -57,18 +57,17 @@ def test_only_the_password_matches_its_verifier():
     assert [is_password_of(VERIFIER, each) for each in ("pencil", "Pencil", "", "\a")] == [True, *3 * [False]]
 
 
-def stored(verifier, feature_level):
+def stored(verifier):
     request = AlterUserRequest(user=verifier.to_record("alice"), create=True)
-    (record,) = alter_user(ClusterImage(feature_level=feature_level), request).records
+    (record,) = alter_user(ClusterImage(), request).records
     return ScramVerifier.from_record(record.user)
 
 
-def test_the_sha_512_verifier_is_stored_from_feature_level_7_on():
-    assert stored(VERIFIER, 7) == VERIFIER
-    assert stored(VERIFIER, 6) == VERIFIER._replace(sha512=None)
+def test_the_sha_512_verifier_is_stored_too():
+    assert stored(VERIFIER) == VERIFIER
 
 
 @pytest.mark.parametrize("weakness", [{"iterations": 1}, {"salt": b"x"}, {"stored_key": bytes(32)}])
 def test_a_weak_sha_512_verifier_is_refused(weakness):
     with pytest.raises(InvalidRequestError):
-        stored(VERIFIER._replace(sha512=VERIFIER.sha512._replace(**weakness)), 7)
+        stored(VERIFIER._replace(sha512=VERIFIER.sha512._replace(**weakness)))
