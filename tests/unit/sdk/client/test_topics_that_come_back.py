@@ -171,9 +171,9 @@ def test_whoever_waits_for_a_leader_hears_that_the_client_was_closed() -> None:
             world.cluster.move_leader("t", 0, 0)
             await client.metadata.refresh()
             delivery = await producer.send("t", b"y")
-            with pytest.raises(LookupError):
+            with pytest.raises(asyncio.CancelledError):
                 async with client:
-                    raise LookupError  # Otherwise closing would wait for the delivery.
+                    raise asyncio.CancelledError  # Otherwise closing would wait for the delivery.
             async with asyncio.timeout(10):
                 for waiting in (reading, delivery):
                     with pytest.raises(ClosedError):
