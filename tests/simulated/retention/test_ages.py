@@ -131,6 +131,20 @@ def test_an_arrival_by_a_clock_that_was_ahead_does_not_block_retention():
     play(scene)
 
 
+def test_a_segment_begun_under_a_clock_that_was_ahead_ends_although_its_timestamps_stand_still():
+    async def scene(world):
+        await world.restart(error_ms=YEAR_MS)
+        await world.write(ORDERS)
+        await world.restart()
+        for _ in range(2):
+            await world.let_pass(8 * DAY_MS)
+            await world.write(ORDERS, age_ms=YEAR_MS)
+            await world.let_pass(HOUR_MS)
+        assert await world.start_after(8 * DAY_MS) == 3
+
+    play(scene)
+
+
 @pytest.mark.parametrize("note", ["intact", "damaged"])
 def test_a_wrong_clock_at_the_start_deletes_nothing_for_an_hour_even_on_full_disks(note):
     async def scene(world):
