@@ -133,6 +133,8 @@ class Member:
         self.options = options = ConsumerOptions.of(arguments)
         self.cursor = thread_cursor or Cursor(self.put_back)
         self.is_closed = False
+        self.warns_of_deletions = True
+        """Unset by sinks and Streams, which judge for themselves whether they have missed tombstones."""
         self.group: GroupReading | None = None
         """Set while the consumer is subscribed."""
         self.commits: GroupCommits | None = None
@@ -255,6 +257,7 @@ class Member:
                 self._positions(),
                 turn_s=self._group_turn_s(),
                 given_starts=self.given_starts,
+                warns_of_deletions=self.warns_of_deletions,
             )
             self.commits = self.group.commits
         await self.group.subscribe(subscription, self.hooks, timeout_s=self._timeout_s)

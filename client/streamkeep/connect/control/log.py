@@ -15,7 +15,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.control.state import Changes, ControlState
 from streamkeep.connect.control.topics import CONTROL_TOPIC, topic_exists
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
@@ -87,5 +87,6 @@ async def open_control(client: Client) -> AsyncIterator[ControlLog]:
             await log.catch_up()
             await log.warn_if_hidden()
             yield log
+            await close_quietly(producer)  # Only a write that was cancelled can have failed unseen.
         finally:
             await log.close()

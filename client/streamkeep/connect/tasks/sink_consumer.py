@@ -126,6 +126,7 @@ class SinkInput:
 
     def __init__(self, consumer: Consumer[bytes, bytes], clock: Clock, view: ClusterView) -> None:
         self._consumer = consumer
+        consumer.member.warns_of_deletions = False
         self._view = view
         self._clock = clock
         self.buffers: dict[TopicPartition, PartitionBuffer] = {}

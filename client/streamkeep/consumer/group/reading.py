@@ -62,6 +62,7 @@ class GroupReading:
         *,
         turn_s: float,
         given_starts: GivenStarts,
+        warns_of_deletions: bool,
     ) -> None:
         self.until_s = NOW
         self.delivered_s: float | None = None
@@ -72,6 +73,7 @@ class GroupReading:
         self._fetcher = fetcher
         self._options = options
         self._turn_s = turn_s
+        self._warns_of_deletions = warns_of_deletions
         self._holdings = Holdings()
         self._starts = GroupStarts(
             client, options.group.group, options.group.start, options.isolation, given_starts
@@ -369,7 +371,8 @@ class GroupReading:
                 isolation=self._options.isolation,
                 last_read_epoch=0 if committed is None else committed.leader_epoch,
             )
-            reader.may_miss_deletions = _is_late(committed, kept_until_ms, self._clock.now_ms())
+            if self._warns_of_deletions:
+                reader.may_miss_deletions = _is_late(committed, kept_until_ms, self._clock.now_ms())
             if isinstance(start, StreamkeepError):
                 reader.fail(start)
             elif committed is None and start != BEGINNING:

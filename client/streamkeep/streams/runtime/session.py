@@ -79,6 +79,7 @@ class Session:
             null_headers=True,
         )
         self.member = self._consumer.member
+        self.member.warns_of_deletions = False
         for step in steps:
             if step.role is Role.SOURCE:
                 self.member.schemas.add(step.key.serializer, step.value.serializer, topic=step.topic)
