@@ -29,8 +29,11 @@ def test_a_slower_replica_joins_and_stays(delay_s, reason):
             if reason == "restart":
                 world.brokers[3].kill()
                 await world.sleep(5)
-                await world.start_broker(3)
+                starting = world.launch_broker(3)
+            # The disk is slow from the start, because one that has been fast would be set aside.
             world.brokers[3].machine.workers.delay_s = (0.9 * delay_s, delay_s)
+            if reason == "restart":
+                await starting
             await admin.reassign_partitions({("t", 0): [1, 2, 3]})
             await admin.wait_until_in_sync("t", timeout_ms=30_000)
             for _ in range(10):
