@@ -11,6 +11,7 @@ import sqlite3
 import sys
 from collections import Counter, defaultdict
 from contextlib import closing, suppress
+from functools import cached_property
 from http.client import HTTPException
 from itertools import count, pairwise
 from pathlib import Path
@@ -294,11 +295,22 @@ class Django(Shop):
         return is_sent and await super().is_finished(admin)
 
     async def judge(self, checks, admin, kills):
-        await super().judge(checks, admin, kills)
-        sent = defaultdict(list)  # The example's stored results would hide a task that is sent twice.
+        # The example's stored results would hide a task that is sent twice.
         for each in (await read_topic(self._cluster, self.queue)).values():
-            sent[json.loads(each.value)["id"]].append(each.timestamp_ms / 1_000)
-        self._judge_repeats(checks, kills, sent, "were sent")
+            (order,) = json.loads(each.value)["args"]
+            self._sent[str(order)].append(each.timestamp_ms / 1_000)
+        await super().judge(checks, admin, kills)
+        self._judge_repeats(checks, kills, self._sent, "were sent")
+
+    @cached_property
+    def _sent(self):
+        """The times at which each order's task was sent. It is empty until `judge` fills it."""
+        return defaultdict(list)
+
+    def _starts(self):
+        """Leave out one start for each further copy of a task, which is judged by when it was sent."""
+        further = {order: len(times) - 1 for order, times in self._sent.items()}
+        return {job: sorted(times)[further.get(job, 0) :] for job, times in super()._starts().items()}
 
 
 PROGRAMS = {each.name: each for each in (Producing, Queues, Django, Flask, FastApi)}
