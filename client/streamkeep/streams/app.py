@@ -194,9 +194,7 @@ class App:
         if not finish and until is None:
             raise ValueError("finish=False needs until='end'; no other run closes its windows early")
         client = Client(bootstrap, tls=tls, credentials=credentials)
-        run = Run(
-            plan(self._graph), replace(self._options, finishes=finish), client, self._stopping, self._state
-        )
+        run = Run(self._graph, replace(self._options, finishes=finish), client, self._stopping, self._state)
         with self._running(self._state):
             self._metrics = run.metrics
             try:

@@ -49,15 +49,43 @@ def test_state_of_a_later_release_is_neither_run_nor_changed(changed):
     play(story)
 
 
-def test_no_release_is_named_today_and_one_that_is_met_survives_a_deployment():
+async def deployed_by_the_last_release(region):
+    """Store the topology as 0.8.0 does, which knows neither field."""
+    stored = await deployed(region)
+    assert (stored.pop("needs_release"), stored.pop("inherited")) == ("0.9.0", [])
+    await store(region, stored)
+
+
+async def inherited_steps(region, build):
+    steps = (await new_session(region, build)).deployment.layout.graph.steps
+    return {each.name for each in steps if each.is_inherited}
+
+
+def test_only_a_step_that_is_added_to_an_older_application_keeps_the_last_release_away():
     async def story(regions):
         region = regions.east
-        stored = await deployed(region)
-        assert "needs_release" not in stored
-        await store(region, stored | {"needs_release": "0.8.0"})
-        await new_session(region, with_another_step)
-        after = await topology(region)
-        assert after["needs_release"] == "0.8.0"
-        assert "more" in after["sinks"]
+        await deployed_by_the_last_release(region)
+        assert await inherited_steps(region, counting) == {"in", "n"}
+        assert "needs_release" not in await topology(region)
+        for _ in range(2):
+            assert await inherited_steps(region, with_another_step) == {"in", "n"}
+            assert (await topology(region))["needs_release"] == "0.9.0"
+        assert await inherited_steps(region, counting) == {"in", "n"}
+        assert "needs_release" not in await topology(region)
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("steps", "since_ms", "kept"), [(["n"], None, {"in"}), ([], 0, set()), ([], None, set())]
+)
+def test_a_reset_ends_what_a_step_has_inherited(steps, since_ms, kept):
+    async def story(regions):
+        region = regions.east
+        await deployed_by_the_last_release(region)
+        registry = Registry(region.client, "app")
+        await registry.reset(await registry.about(), steps, since_ms=since_ms)
+        for _ in range(2):
+            assert await inherited_steps(region, counting) == kept
 
     play(story)

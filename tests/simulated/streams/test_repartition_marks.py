@@ -19,7 +19,6 @@ from streamkeep.streams.runtime.polling import acknowledge, poll
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.run import Run
 from streamkeep.streams.runtime.session import Session
-from streamkeep.streams.topology.planner import plan
 from tests.simulated.mirror_operations.scenes import fail_over
 from tests.simulator.regions import in_two_regions, play
 
@@ -70,7 +69,7 @@ class Process:
 
 async def new_session(region, build):
     app = build()
-    graph = plan(app._graph)
+    graph = app._graph
     deployment = await deploy(region.client, graph, app._options, to_end=False)
     run = Run(graph, app._options, region.client, Mock(), Mock())
     return Session(region.client, deployment, run._environment(deployment), run._directory)

@@ -8,7 +8,6 @@ from streamctl.errors import CommandError
 from streamkeep.streams import App, TopologyError
 from streamkeep.streams.runtime.deployment_plan import Plan, check_deployment, check_members
 from streamkeep.streams.runtime.registry import Registry
-from streamkeep.streams.topology.planner import plan
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -16,7 +15,7 @@ if TYPE_CHECKING:
 
 async def check_program(cluster: Cluster, app: App, *, after_stop: bool) -> Plan:
     """Return what deploying the program would do, or raise its refusal."""
-    planned = await check_deployment(cluster.client, plan(app._graph), app._options)
+    planned = await check_deployment(cluster.client, app._graph, app._options)
     if not after_stop:
         try:
             await check_members(

@@ -84,6 +84,13 @@ class Step:
     is_table: bool = False
     version: str = ""
     """The user's `version=`, which stands for the changes that the digest of the step's code cannot see."""
+    is_inherited: bool = False
+    """Whether 0.8.0 or an earlier release created this source or stateful step, which has not been reset
+    since. It then keeps that release's defaults, so that its state and results stay of one kind.
+
+    `plan` sets this before it decides anything, so it is False while the program declares its steps. Any
+    other step is inherited if its inputs are, except for the repartition topics and buffers that `plan` adds.
+    """
 
     @property
     def joins_tables(self) -> bool:

@@ -193,12 +193,12 @@ class Deployment:
         return starts
 
 
-async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool) -> Deployment:
+async def deploy(client: Client, declared: Graph, options: Options, *, to_end: bool) -> Deployment:
     """Check the program against the cluster and its earlier runs, create missing topics, and record the
     topology. Any TopologyError is raised before anything has changed."""
-    admin, registry = ClusterAdmin(client), Registry(client, graph.app)
-    plan = await plan_takeover(client, graph, options)
-    layout, current = plan.layout, plan.current
+    admin, registry = ClusterAdmin(client), Registry(client, declared.app)
+    plan = await plan_takeover(client, declared, options)
+    layout, graph, current = plan.layout, plan.layout.graph, plan.current
     current.keys_as_written = await _choose_key_bytes(
         client, graph, plan.existing, as_written=current.keys_as_written
     )

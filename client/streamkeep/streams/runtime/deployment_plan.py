@@ -25,6 +25,7 @@ from streamkeep.streams.runtime.input_gaps import (
 from streamkeep.streams.runtime.rebuild import recorded_start
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
+from streamkeep.streams.topology import planner
 from streamkeep.streams.topology.about import (
     About,
     ResetStage,
@@ -107,10 +108,12 @@ class Plan:
         return not self.changed_steps and client_id.startswith(self.current.fingerprint)
 
 
-async def plan_deployment(client: Client, graph: Graph, options: Options) -> Plan:
-    """Raise TopologyError or StateError unless the program fits its topics and its stored state."""
-    admin, registry = ClusterAdmin(client), Registry(client, graph.app)
+async def plan_deployment(client: Client, declared: Graph, options: Options) -> Plan:
+    """Raise TopologyError or StateError unless the program fits its topics and its stored state. The graph
+    to run is that of the plan's layout."""
+    admin, registry = ClusterAdmin(client), Registry(client, declared.app)
     stored = await registry.about()
+    graph = planner.plan(declared, stored.inherited_topics if stored else ())
     named = [*(step.topic for step in graph.steps), *graph.global_topics]
     named = list(filter(None, [*named, registry.topic, offsets_topic(graph.app), options.dead_letter_topic]))
     recorded = [] if stored is None else list(stored.internal)

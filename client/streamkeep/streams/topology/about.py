@@ -28,6 +28,9 @@ from streamkeep.streams.topology.layout import Layout
 VERSION = 1
 """The format version of the `About` record and of the internal topics."""
 
+_NEW_DEFAULTS_RELEASE = "0.9.0"
+"""Earlier releases would misread the state of a step that is not inherited."""
+
 _AGGREGATES = "aggregates "
 
 
@@ -225,6 +228,19 @@ class About(Struct):
     """The form of the keys that partitions each internal topic, where the sources have decided that."""
     needs_release: str | UnsetType = UNSET
     """The earliest release that may use the application's state. See `_topics/releases.py`."""
+    inherited: list[str] | None = None
+    """The topics of the sources and stateful steps that have `Step.is_inherited`.
+
+    None if 0.8.0 or an earlier release wrote this description, which means all of them. That stays true when
+    0.8.0 drops this field, because `needs_release` keeps it away from an application with a newer step.
+    """
+
+    @property
+    def inherited_topics(self) -> set[str]:
+        """Return the topics of the steps that are still inherited. A reset of a step removes it from
+        `internal`, and a reset to a time begins the sources anew as well."""
+        present = set() if self.reset_stage is ResetStage.AWAITING_START else {*self.sources, *self.internal}
+        return present if self.inherited is None else present.intersection(self.inherited)
 
     def topics_of(self, step: str) -> dict[str, InternalTopic]:
         return {topic: each for topic, each in self.internal.items() if each.step == step}
@@ -254,6 +270,8 @@ class About(Struct):
 
 def about(layout: Layout) -> About:
     steps = layout.graph.steps
+    # An ordering buffer is the same in every release.
+    has_new_state = any(it.role in STATEFUL - {Role.ORDER} and not it.is_inherited for it in steps)
     return About(
         VERSION,
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
@@ -273,6 +291,8 @@ def about(layout: Layout) -> About:
             it.topic: list(it.config.key_names or it.key.fields) for it in steps if it.operator is RowSink
         },
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
+        needs_release=_NEW_DEFAULTS_RELEASE if has_new_state else UNSET,
+        inherited=sorted(it.topic for it in steps if it.is_inherited and it.role in STATEFUL | {Role.SOURCE}),
     )
 
 
@@ -372,7 +392,6 @@ def successor(stored: About, current: About) -> About:
         keys_as_written=stored.keys_as_written,
         prefers_plain_values=stored.prefers_plain_values,
         whole_keys=stored.whole_keys,
-        needs_release=stored.needs_release,
         added={topic: each for topic, each in stored.added.items() if topic in internal},
         added_sinks=[each for each in current.sinks if each in (*new_sinks, *stored.added_sinks)],
         output_origins={it: each for it, each in stored.output_origins.items() if it in current.sinks},

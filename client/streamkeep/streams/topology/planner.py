@@ -3,6 +3,7 @@ time."""
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import replace
 
 from streamkeep.streams.engine.inputs import Receiver
@@ -22,24 +23,35 @@ ORDERED = ".ordered"
 _KEEPS_ORDER = frozenset({Role.STATELESS, Role.REKEY, Role.TABLE, Role.LOOKUP})
 
 
-def plan(declared: Graph) -> Graph:
+def plan(declared: Graph, inherited: Container[str] = ()) -> Graph:
     """Return the graph to run: the declared steps plus the repartition topics and ordering buffers that they
-    need. Raises TopologyError if the steps cannot be run."""
+    need. `inherited` is `About.inherited_topics`. Raises TopologyError if the steps cannot be run."""
     if not declared.steps:
         raise TopologyError(
             f"application '{declared.app}' reads no topic", advice="Begin with app.stream(...)."
         )
-    planner = _Planner(declared)
-    for step in declared.steps:
+    steps = _marked(declared.steps, inherited)
+    planner = _Planner(declared, steps)
+    for step in steps:
         planner.add(step)
     return planner.graph
 
 
+def _marked(steps: list[Step], inherited: Container[str]) -> list[Step]:
+    """Return copies of the declared steps, with `is_inherited` set."""
+    marked: dict[Step, Step] = {}
+    for step in steps:
+        inputs = tuple(marked[each] for each in step.inputs)
+        is_recorded = step.role is Role.SOURCE or step.role in STATEFUL
+        is_inherited = step.topic in inherited if is_recorded else all(each.is_inherited for each in inputs)
+        marked[step] = replace(step, inputs=inputs, is_inherited=is_inherited)
+    return list(marked.values())
+
+
 class _Planner:
-    def __init__(self, declared: Graph) -> None:
+    def __init__(self, declared: Graph, steps: list[Step]) -> None:
         self.graph = Graph(declared.app)
         self.graph.global_topics = declared.global_topics
-        steps = declared.steps
         self._planned: dict[Step, Step] = {}
         self._needs_time = {each for step in steps if step.uses_time for each in step.upstream()}
         self._has_late_output = {step.inputs[0] for step in steps if step.role is Role.LATE}
