@@ -118,7 +118,7 @@ def test_a_task_runs_while_another_is_restored(cluster, topic):
 
 def test_the_last_window_closes_although_a_partition_has_no_records(cluster, topic):
     app = App(topic, idle_after="200ms")
-    app.stream(topic, value=str).key_by(str).window(tumbling("100ms")).count().to(f"{topic}-out")
+    app.stream(topic, value=str).key_by(str).window(tumbling("100ms"), grace="0s").count().to(f"{topic}-out")
     with running(cluster, app):
         send(cluster, topic, "a a", timestamps_ms=[1, 2], partition=0)
         (record,) = cluster.wait_for_records(f"{topic}-out", 1)
@@ -131,11 +131,11 @@ def test_a_run_ends_behind_its_own_topics_and_closes_windows_that_end_in_the_fut
     send(cluster, topic, "a b a")
     app = App(topic)
     table = app.table(names, key=str, value=str, everywhere=True)
-    app.stream(f"{topic}-named").window(tumbling("36500d")).count().map(lambda each: each.value).to(
-        f"{topic}-out"
-    )
+    app.stream(f"{topic}-named").window(tumbling("36500d"), grace="0s").count().map(
+        lambda each: each.value
+    ).to(f"{topic}-out")
     app.stream(topic, value=str).join(table, lambda _, name: name, on=str).key_by(str).to(f"{topic}-named")
-    app.run(cluster.bootstrap, until="end")
+    app.run(cluster.bootstrap, until="end", finish=True)
     assert counts(cluster, topic) == {"ann": 2}
 
 

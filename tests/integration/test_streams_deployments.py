@@ -376,9 +376,9 @@ def test_a_nested_field_is_refused_beside_old_processes(shop):
 def test_added_aggregates_start_from_now_and_the_others_keep_their_values(shop, caplog):
     def version(shop):
         orders = shop.orders().key_by(lambda _: "k")
-        orders.window(tumbling("1h"), emit="updates").agg(**aggregates).map(lambda it: it.value).to(
-            shop.other
-        )
+        orders.window(tumbling("1h"), emit="updates", grace="0s").agg(**aggregates).map(
+            lambda it: it.value
+        ).to(shop.other)
         (table := orders.agg(**aggregates)).to(shop.out)
         return table
 
@@ -414,7 +414,7 @@ def test_a_reset_to_a_time_repeats_exactly_the_whole_windows(shop, windows, firs
             stream.to(shop.topic("through"))
             stream = shop.app.stream(shop.topic("through"), key=str, value=int)
         for each in windows:
-            results = stream.window(each).agg(n=total())
+            results = stream.window(each, grace="0s").agg(n=total())
             stream = results.map(lambda it: it.value["n"])
         results.to(out)
 

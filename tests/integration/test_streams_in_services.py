@@ -19,7 +19,7 @@ __all__ = ["cluster", "topic"]
 QUERIED = {
     "table": lambda app: app.table(app.name, key=int, value=bytes),
     "windows": lambda app: (
-        app.stream(app.name, key=str).window(tumbling("1h"), emit="updates").count().retain("1d")
+        app.stream(app.name, key=str).window(tumbling("1h"), emit="updates", grace="0s").count().retain("1d")
     ),
 }
 

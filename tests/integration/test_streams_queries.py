@@ -84,9 +84,9 @@ def test_a_query_waits_or_raises_while_its_table_is_restored(cluster, topic, mon
 def test_a_ready_application_has_loaded_its_tables_and_answers_for_windows(cluster, topic):
     rows, app = cluster.topic(partitions=1), App(topic)
     table = app.table(rows, key=str, value=str)
-    counts = app.stream(topic, key=str).window(tumbling("10ms")).count().retain("1h")
+    counts = app.stream(topic, key=str).window(tumbling("10ms"), grace="0s").count().retain("1h")
     send(cluster, topic, "x x x", keys=[b"k"] * 3, timestamps_ms=[1, 2, 15])
-    app.run(cluster.bootstrap, until="end")
+    app.run(cluster.bootstrap, until="end", finish=True)
     send(cluster, rows, "ann", keys=[b"a"])
     with ThreadPoolExecutor(1) as thread:
         run = thread.submit(app.run, cluster.bootstrap)

@@ -30,7 +30,7 @@ def delete_orders(shop, before):
 
 
 def per_hundred(shop):
-    shop.orders().window(tumbling("100ms")).count(name="w").to(shop.out)
+    shop.orders().window(tumbling("100ms"), grace="0s").count(name="w").to(shop.out)
 
 
 def counts(shop):
@@ -55,7 +55,7 @@ def test_open_windows_equal_those_of_a_run_without_the_reset(cluster, windows, i
         )
         stream.to(shop.other)
         for each in windows:
-            (results := stream.window(each).agg(n=total())).to(shop.out)
+            (results := stream.window(each, grace="0s").agg(n=total())).to(shop.out)
             stream = results.map(lambda it: it.value["n"])
 
     calm, reset = Shop(cluster), Shop(cluster)
@@ -77,7 +77,7 @@ def test_open_windows_equal_those_of_a_run_without_the_reset(cluster, windows, i
 def test_open_windows_outlive_a_failure_in_the_lead_in_and_further_resets(shop, resets_again):
     def version(shop, poison=0):
         orders = shop.orders().peek(lambda time: 1 / (time - poison))
-        orders.window(tumbling("100ms")).count().to(shop.out)
+        orders.window(tumbling("100ms"), grace="0s").count().to(shop.out)
         orders.count().to(shop.other)
 
     sell(shop, 105, 115, 125, 145)
@@ -95,7 +95,7 @@ def test_open_windows_outlive_a_failure_in_the_lead_in_and_further_resets(shop, 
 def test_an_open_rollup_is_rebuilt_and_counts_a_correction_once(shop, caplog):
     def version(shop):
         tens = shop.orders().window(tumbling("10ms"), allowed_lateness="1s").count()
-        tens.window(tumbling("100ms")).agg(n=total(lambda it: it.value)).to(shop.out)
+        tens.window(tumbling("100ms"), grace="0s").agg(n=total(lambda it: it.value)).to(shop.out)
 
     sell(shop, 105, 125, 145)
     shop.run(version, finish=False)
@@ -108,7 +108,11 @@ def test_an_open_rollup_is_rebuilt_and_counts_a_correction_once(shop, caplog):
 
 def test_an_open_session_is_found_in_state_that_is_not_plain_json(shop):
     def version(shop):
-        seen = shop.orders().window(session("30ms")).fold(set, lambda all_, it: all_ | {it}, merge=set.union)
+        seen = (
+            shop.orders()
+            .window(session("30ms"), grace="0s")
+            .fold(set, lambda all_, it: all_ | {it}, merge=set.union)
+        )
         seen.map(lambda it: len(it.value)).to(shop.out)
 
     sell(shop, *range(100, 300, 20))
@@ -131,7 +135,7 @@ def test_earlier_records_stay_unread_if_the_reset_skips_some_or_is_told_so(shop,
 
 def test_open_windows_that_cannot_be_rebuilt_are_announced(shop, caplog):
     def version(shop):
-        shop.orders().count().changes().window(tumbling("100ms")).count(name="w").to(shop.out)
+        shop.orders().count().changes().window(tumbling("100ms"), grace="0s").count(name="w").to(shop.out)
 
     sell(shop, 105, 145)
     shop.run(version, finish=False)
@@ -157,7 +161,7 @@ def test_an_open_window_whose_first_records_are_gone_is_left_out(
     def version(shop):
         stream = shop.orders()
         for each in windows:
-            stream = stream.window(each).count()
+            stream = stream.window(each, grace="0s").count()
         stream.to(shop.out)
 
     sell(shop, 105, 125, 135, 145, 165)
@@ -177,7 +181,7 @@ def test_an_open_window_whose_first_records_are_gone_is_left_out(
 @pytest.mark.parametrize("resets", [1, 2])
 def test_an_idle_partition_whose_records_have_expired_costs_no_open_window(shop, resets):
     def version(shop):
-        shop.orders().key_by(lambda _: "a").window(tumbling("100ms")).count().to(shop.out)
+        shop.orders().key_by(lambda _: "a").window(tumbling("100ms"), grace="0s").count().to(shop.out)
 
     with Producer(shop.bootstrap) as producer:
         producer.send(shop.topic("orders"), b"1", partition=0, timestamp_ms=5)
@@ -195,7 +199,9 @@ def test_an_idle_partition_whose_records_have_expired_costs_no_open_window(shop,
 
 def test_a_release_that_knows_no_lead_in_finds_offsets_that_it_refuses_until_the_lead_in_ends(shop):
     def version(shop, poison=0):
-        shop.orders().peek(lambda time: 1 / (time - poison)).window(tumbling("100ms")).count().to(shop.out)
+        shop.orders().peek(lambda time: 1 / (time - poison)).window(tumbling("100ms"), grace="0s").count().to(
+            shop.out
+        )
 
     async def offsets():
         async with Client(shop.bootstrap) as client:
@@ -253,7 +259,9 @@ def test_no_loss_of_input_makes_a_rebuilt_window_partial(shop, lose, caplog):
 
 def failing_at(time):
     def version(shop):
-        shop.orders().peek(lambda it: 1 / (it - time)).window(tumbling("100ms")).count().to(shop.out)
+        shop.orders().peek(lambda it: 1 / (it - time)).window(tumbling("100ms"), grace="0s").count().to(
+            shop.out
+        )
 
     return version
 
@@ -293,7 +301,7 @@ def test_a_topic_that_is_recreated_before_the_first_commit_of_a_rebuild_stops_th
 
 def test_a_topic_that_is_recreated_after_a_rebuild_is_read_from_its_beginning(shop):
     def version(shop):
-        shop.orders().key_by(lambda _: "a").window(tumbling("100ms")).count().to(shop.out)
+        shop.orders().key_by(lambda _: "a").window(tumbling("100ms"), grace="0s").count().to(shop.out)
 
     sell(shop, 105, 115, 145)
     shop.run(version, finish=False)

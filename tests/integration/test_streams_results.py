@@ -35,7 +35,9 @@ def count_times(cluster, topic, times, *, finish=False, idle_after="5s", rekey=T
         producer.send_many(topic, [b"%d" % each for each in times], keys=[b"k"] * len(times))
     app, found = App(topic, idle_after=idle_after), []
     stream = app.stream(topic, value=int, time=int)
-    windows = (stream.key_by(lambda _: "all") if rekey else stream).window(tumbling("10ms"), **options)
+    windows = (stream.key_by(lambda _: "all") if rekey else stream).window(
+        tumbling("10ms"), **{"grace": "0s"} | options
+    )
     windows.count(name="tens").for_each(lambda each: found.append((each.start_ms, each.value)))
     app.run(cluster.bootstrap, until="end", finish=finish)
     return found
@@ -85,11 +87,11 @@ def test_an_application_of_an_earlier_release_keeps_its_keys_and_warns_of_a_spli
     shops = app.stream(topic, value=Shop)
     shops.to(f"{topic}-copy")
     shops.key_by(lambda shop: shop, key=Shop).count().to(f"{topic}-out")
-    app.run(cluster.bootstrap, until="end")
+    app.run(cluster.bootstrap, until="end", finish=True)
     change(cluster, topic, as_released)
     with Producer(cluster.bootstrap) as producer:
         producer.send_many(topic, keys)
-    app.run(cluster.bootstrap, until="end")
+    app.run(cluster.bootstrap, until="end", finish=True)
     assert {each.key for each in cluster.records(f"{topic}-out")} == set(keys)
     assert {each.value for each in cluster.records(f"{topic}-copy")} == {keys[1]}
     assert caplog.text.count("splits the equal keys") == 1
@@ -107,11 +109,11 @@ def test_a_query_warns_once_of_keys_that_another_process_has(cluster, topic, cap
 
 def test_health_has_notices_of_late_records_and_dead_letters_over_several_runs(cluster, topic):
     app = App(topic, errors=f"{topic}-failed")
-    app.stream(topic, key=str, value=int, time=int).window(tumbling("10ms")).count()
+    app.stream(topic, key=str, value=int, time=int).window(tumbling("10ms"), grace="0s").count()
     for values in ([b"50", b"1", b"bad"], [b"2"]):
         with Producer(cluster.bootstrap) as producer:
             producer.send_many(topic, values, keys=[b"k"] * len(values))
-        app.run(cluster.bootstrap, until="end")
+        app.run(cluster.bootstrap, until="end", finish=True)
     command = [Path(sys.executable).with_name("streamctl"), "cluster", "health", "-o", "json"]
     health = json.loads(subprocess.check_output([*command, "-b", cluster.bootstrap]))
     found = [each["problem"].partition(",")[0] for each in health["notices"] if each["name"] == topic]

@@ -118,7 +118,7 @@ def test_groups_that_no_longer_fit_the_type_of_the_keys_need_a_reset(shop):
 @pytest.mark.parametrize("options", [{"emit": "updates"}, {"allowed_lateness": "1h"}])
 def test_a_start_warns_of_a_sum_over_repeated_results_even_through_a_topic(shop, options, caplog):
     def version(shop):
-        shop.orders().window(tumbling("1m"), **options).count().to(shop.other)
+        shop.orders().window(tumbling("1m"), **{"grace": "0s"} | options).count().to(shop.other)
         shop.app.stream(shop.other, key=str).count()
 
     shop.run(version)

@@ -57,7 +57,7 @@ def test_a_partition_that_holds_time_back_is_named(shop, caplog, is_merged):
     def version(shop):
         other = shop.app.stream(shop.topic("customers"), key=str, value=int)
         stream = shop.orders().merge(other) if is_merged else shop.orders().key_by(str)
-        stream.window(tumbling("1h")).count(name="w")
+        stream.window(tumbling("1h"), grace="0s").count(name="w")
 
     shop.send("orders", 5 * HOUR, a=1)
     shop.run(version, finish=False, idle_after=None)
@@ -73,7 +73,9 @@ def test_a_partition_that_holds_time_back_is_named(shop, caplog, is_merged):
 def test_a_running_application_names_an_empty_partition(shop, caplog, monkeypatch):
     monkeypatch.setattr(Worker.warn_of_held_time, "__defaults__", (100,))
     shop.send("orders", HOUR, a=1)
-    app = shop.build(lambda it: it.orders().key_by(str).window(session("1m")).count(), idle_after=None)
+    app = shop.build(
+        lambda it: it.orders().key_by(str).window(session("1m"), grace="0s").count(), idle_after=None
+    )
     with ThreadPoolExecutor() as pool:
         run = pool.submit(app.run, shop.bootstrap)
         try:

@@ -124,7 +124,7 @@ STEPS = {
         lambda state: repr(state[0])
     ),
     **{
-        window.name: lambda s, *typed, window=window: through_fold(s.window(window), *typed).map(
+        window.name: lambda s, *typed, window=window: through_fold(s.window(window, grace="0s"), *typed).map(
             lambda result: repr(result.value[0])
         )
         for window in (tumbling("1h"), session("1h"), sliding("1h"))

@@ -208,7 +208,7 @@ def test_a_row_of_two_joined_tables_is_as_old_as_its_newer_side():
 def test_results_of_two_streams_have_the_headers_of_both(order):
     app = App("a")
     left, right = (app.stream(topic, key=str, value=str) for topic in "lr")
-    left.outer_join(right, lambda *pair: pair, within="1s").to("out")
+    left.outer_join(right, lambda *pair: pair, within="1s", grace="0s").to("out")
     with app.test() as test:
         for topic in order:
             test.send(topic, "x", key="both", headers={"trace": topic.encode(), topic: b""})
@@ -231,7 +231,7 @@ def test_joins_match_keys_however_they_are_spelled(right):
     app = App("a")
     left = (app.table if right == "two tables" else app.stream)("l", key=Key, value=int)
     if right == "stream":
-        left.join(app.stream("r", key=Key, value=int), max, within="1s").to("out")
+        left.join(app.stream("r", key=Key, value=int), max, within="1s", grace="0s").to("out")
     else:
         left.join(app.table("r", key=Key, value=int, everywhere=right == "everywhere"), max).to("out")
     with app.test() as test:

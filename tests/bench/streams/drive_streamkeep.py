@@ -29,7 +29,7 @@ def application(**options):
     delayed = app.stream("flights", value=Flight).filter(lambda flight: (flight.dep_delay or 0) > 15)
     if MODE.endswith("-key_by"):
         delayed = delayed.key_by(lambda flight: flight.carrier)
-    delayed.window(tumbling("1h")).count().to(app.name)
+    delayed.window(tumbling("1h"), grace="0s").count().to(app.name)
     return app
 
 
@@ -56,7 +56,7 @@ def end_to_end():
     with Admin(BOOTSTRAP) as admin:
         admin.list_topics()  # Loads the modules of the transport.
     began_s = time.process_time()
-    metrics = app.run(BOOTSTRAP, until="end")
+    metrics = app.run(BOOTSTRAP, until="end", finish=True)
     return {"rate": metrics.read / (time.process_time() - began_s), "windows": metrics.written}
 
 
@@ -96,7 +96,7 @@ def aggregate_table():
     groups.agg(count=streams.count(), **aggregates).to(f"{name}-totals")
     gc.freeze()
     began_s = time.process_time()
-    rate = app.run(BOOTSTRAP, until="end").read / (time.process_time() - began_s)
+    rate = app.run(BOOTSTRAP, until="end", finish=True).read / (time.process_time() - began_s)
     with View(BOOTSTRAP, f"{name}-totals", key=str, value=dict) as totals:
         assert [sum(row[kind] for _, row in totals.items()) for kind in kinds[:2]] == [
             rows,

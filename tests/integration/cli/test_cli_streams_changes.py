@@ -9,7 +9,7 @@ PROGRAM = """
 from streamkeep.streams import App, count, tumbling
 app = App("changed")
 lines = app.stream("changed-in", value=str).key_by(str)
-lines.window(tumbling("1h")).count(name="hourly")
+lines.window(tumbling("1h"), grace="0s").count(name="hourly")
 lines.agg(name="totals", {})
 """
 

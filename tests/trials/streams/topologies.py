@@ -37,7 +37,7 @@ def work(bootstrap, seeds, state_dir):
         store = ("memory", "sqlite", "memory", "rocksdb")[seed % 4]
         Case(
             seed, RECORDS, slowly, guarantee=guarantee, store=store, state_dir=state_dir, commit_interval="1s"
-        ).app.run(bootstrap, until="end")
+        ).app.run(bootstrap, until="end", finish=True)
 
     with ThreadPoolExecutor(len(seeds)) as threads:
         list(threads.map(run, seeds))

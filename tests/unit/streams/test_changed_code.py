@@ -33,9 +33,9 @@ def shop(app, *, by_key=False, note="", factor=1, least=0, fee=0, field="rate", 
     changes.process(Difference, name="difference").key_by(lambda _: "all").agg(n=total()).to("balance")
     everything = changes.filter(bool).key_by(lambda _: "all")
     everything.count(name="sold").to("sold")
-    everything.window(tumbling("1h"), emit="updates").count(name="hourly").map(lambda it: it.value).to(
-        "hourly"
-    )
+    everything.window(tumbling("1h"), emit="updates", grace="0s").count(name="hourly").map(
+        lambda it: it.value
+    ).to("hourly")
     changes.filter(bool).to("loop")
     app.stream("loop", key=str, value=int).key_by(lambda _: "all").count(name="looped").to("looped")
 

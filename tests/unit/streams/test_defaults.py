@@ -69,7 +69,7 @@ def test_defaults_are_written_at_any_depth(wrap, expected):
 
 
 def latest(prices):
-    hours = prices.key_by(lambda _: "all").window(tumbling("1h"))
+    hours = prices.key_by(lambda _: "all").window(tumbling("1h"), grace="0s")
     return hours.fold(lambda: Price(0), lambda _, price: price, state=Price)
 
 

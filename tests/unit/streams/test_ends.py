@@ -53,7 +53,7 @@ def priced(table):
     """Adds up the rates that the records of each hour have found."""
     app = App("a")
     rates = app.stream("in", key=str).join(TABLES[table](app), lambda _, rate: rate)
-    rates.window(tumbling("1h")).fold(list, lambda seen, rate: [*seen, rate]).to("out")
+    rates.window(tumbling("1h"), grace="0s").fold(list, lambda seen, rate: [*seen, rate]).to("out")
     return app
 
 
@@ -95,7 +95,7 @@ def test_a_table_without_updates_holds_no_window_open():
 def test_a_partition_with_table_updates_but_no_stream_holds_no_window_open(table):
     app = App("a")
     rates = app.stream("in", key=str).join(TABLES[table](app), lambda _, rate: rate)
-    rates.key_by(lambda _: "all").window(tumbling("1s")).count().to("out")
+    rates.key_by(lambda _: "all").window(tumbling("1s"), grace="0s").count().to("out")
     with app.test(partitions=2) as test:
         test.send("rates", 1, key="k", at=0, partition=0)
         test.send("in", "x", key="k", at=1, partition=0)

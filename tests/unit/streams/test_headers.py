@@ -34,7 +34,7 @@ NEW_VALUES = {
         app.table("other", key=str, value=dict, everywhere=True), first
     ),
     "stream join": lambda app, rows: rows.changes().outer_join(
-        app.stream("other", key=str, value=dict), first, within="1s"
+        app.stream("other", key=str, value=dict), first, within="1s", grace="0s"
     ),
 }
 SAME_VALUES = {

@@ -16,7 +16,7 @@ from tests.unit.streams.test_time import WINDOWS, stored
 
 def retaining(window, retention="1h", **options):
     app = App("a")
-    counts = app.stream("in", value=str).key_by(str).window(window, **options).count()
+    counts = app.stream("in", value=str).key_by(str).window(window, **{"grace": "0s"} | options).count()
     counts.to("out")
     return app, counts.retain(retention)
 

@@ -96,7 +96,9 @@ def test_a_wall_clock_timer_fires_once_before_its_key_expires(errors, next_key):
 
 def test_without_a_start_time_a_window_accepts_the_results_of_wall_clock_timers():
     app = App("a")
-    app.stream("in", key=str, value=str).process(Reminder).window(tumbling("1h")).count().to("out")
+    app.stream("in", key=str, value=str).process(Reminder).window(tumbling("1h"), grace="0s").count().to(
+        "out"
+    )
     with app.test() as test:
         test.send("in", "wall", key="k", at="2024-05-06T09:10")
         test.advance("2h")

@@ -67,9 +67,9 @@ def value_of(windows):
     "build",
     [
         lambda s: cart(rekeyed(s)),
-        lambda s: value_of(cart(rekeyed(s).window(tumbling("1h")))),
-        lambda s: value_of(cart(rekeyed(s).window(hopping("2h", "1h")))),
-        lambda s: value_of(cart(s.window(session("1h")))),
+        lambda s: value_of(cart(rekeyed(s).window(tumbling("1h"), grace="0s"))),
+        lambda s: value_of(cart(rekeyed(s).window(hopping("2h", "1h"), grace="0s"))),
+        lambda s: value_of(cart(s.window(session("1h"), grace="0s"))),
     ],
 )
 def test_a_fold_with_merge_deletes_when_add_returns_none(build, batched):
@@ -86,7 +86,7 @@ def test_a_partial_result_that_would_be_deleted_does_not_delete_the_real_state()
 
 def test_a_fold_over_sliding_windows_cannot_delete():
     with pytest.raises(ProcessingError, match="cannot delete"):
-        run(lambda s: cart(s.window(sliding("1h"))), ["pay"], errors="stop")
+        run(lambda s: cart(s.window(sliding("1h"), grace="0s")), ["pay"], errors="stop")
 
 
 def unstorable(text):
@@ -113,9 +113,9 @@ def appended(source):
         lambda s: s.process(Collector),
         appended,
         lambda s: appended(rekeyed(s)),
-        lambda s: value_of(appended(s.window(tumbling("1h")))),
-        lambda s: value_of(appended(s.window(session("1h")))),
-        lambda s: value_of(appended(s.window(sliding("1h")))),
+        lambda s: value_of(appended(s.window(tumbling("1h"), grace="0s"))),
+        lambda s: value_of(appended(s.window(session("1h"), grace="0s"))),
+        lambda s: value_of(appended(s.window(sliding("1h"), grace="0s"))),
         lambda s: s.agg(all=collect(9, unstorable)).map(lambda row: row["all"]),
         lambda s: appended(s.map(unstorable).in_order()),
     ],
@@ -230,7 +230,7 @@ def test_pydantic_models_are_values_keys_and_state():
     app = App("a", errors="dead")
     orders = app.stream("orders", value=Order).key_by(lambda order: order.customer, key=Customer)
     spent = orders.fold(Spent, lambda state, order: Spent(amount=state.amount + order.amount))
-    orders.window(tumbling("1h")).agg(latest=last()).to("hours")
+    orders.window(tumbling("1h"), grace="0s").agg(latest=last()).to("hours")
     with app.test(partitions=3) as test:
         for amount in (2, -1, 3):
             test.send("orders", {"customer": {"name": "ann"}, "Amount": amount})

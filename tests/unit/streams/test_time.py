@@ -13,7 +13,7 @@ WINDOWS = [tumbling("10ms"), hopping("10ms", "5ms"), sliding("10ms"), session("1
 
 def counting(window, **options):
     app = App("a")
-    windows = app.stream("in", value=str).key_by(str).window(window, **options)
+    windows = app.stream("in", value=str).key_by(str).window(window, **{"grace": "0s"} | options)
     windows.count().to("out")
     windows.late.to("late")
     return app
@@ -107,7 +107,7 @@ def test_after_a_silence_the_first_partition_to_wake_makes_no_other_late():
 def test_an_idle_task_with_open_windows_still_holds_the_next_step_back(window):
     app = App("a")
     first = app.stream("in", key=str).window(window, grace="1h").count()
-    first.key_by(lambda _: "all").window(tumbling("1h")).count()
+    first.key_by(lambda _: "all").window(tumbling("1h"), grace="0s").count()
     with app.test(partitions=2) as test:
         test.send("in", "x", key="a", at="2013-01-01", partition=0)
         test.send("in", "x", key="b", at="2013-12-31", partition=1)

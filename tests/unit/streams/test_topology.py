@@ -18,7 +18,7 @@ def layout(build, **counts):
 
 
 def hours(stream, size="1h", **options):
-    return stream.key_by(str).window(tumbling(size), **options)
+    return stream.key_by(str).window(tumbling(size), **{"grace": "0s"} | options)
 
 
 def state(*fields):
@@ -81,7 +81,7 @@ def test_a_change_that_would_lose_or_misread_state_is_refused(old, new, story):
         (lambda x, app: app.stream("x"), "read twice"),
         (lambda x, app: app.stream("z"), "topic create z"),
         (lambda x, app: x.merge(App("b").stream("y", key=str)), "another App"),
-        (lambda x, app: x.window(session("1s")).fold(int, max), "merge="),
+        (lambda x, app: x.window(session("1s"), grace="0s").fold(int, max), "merge="),
         (lambda x, app: x.agg(name=count(), sum=total()), "name= is the step's name"),
         (lambda x, app: x.process(Process), "@dataclass"),
         (lambda x, app: tumbling(60), "such as '30s'"),
@@ -103,7 +103,7 @@ def test_state_is_refused_when_its_input_has_got_more_partitions():
 def test_topics_of_different_sizes_can_be_merged():
     app = App("a")
     app.stream("x", value=str).merge(app.stream("y", value=str)).key_by(str).window(
-        tumbling("1s")
+        tumbling("1s"), grace="0s"
     ).count().to("out")
     with app.test(partitions={"y": 3}) as test:
         test.send("x", "k")

@@ -180,13 +180,16 @@ FAILING = {
     "wrong key": (lambda s: s.key_by(lambda n: n and "k").count(), [2]),
     "unreadable key": (lambda s: by_pair(s).count(), [2]),
     "unreadable key of a window": (
-        lambda s: by_pair(s).window(tumbling("1s")).count().map(lambda w: w.value),
+        lambda s: by_pair(s).window(tumbling("1s"), grace="0s").count().map(lambda w: w.value),
         [2],
     ),
     "encoding": (lambda s: s.map(lambda n: n or object()), [1, 2]),
     "fold": (lambda s: s.fold(int, lambda state, n: state + 6 // n), [9]),
     "agg": (lambda s: sum_of(s.key_by(lambda _: "k")), [{"sum": 9}]),
-    "hopping": (lambda s: sum_of(s.window(hopping("2s", "1s"))).map(lambda w: w.value["sum"]), [9, 9]),
+    "hopping": (
+        lambda s: sum_of(s.window(hopping("2s", "1s"), grace="0s")).map(lambda w: w.value["sum"]),
+        [9, 9],
+    ),
 }
 
 

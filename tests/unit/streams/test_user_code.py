@@ -69,7 +69,7 @@ USES = {
     "time": lambda app, function: stream(app, time=function),
     "fold": lambda app, function: stream(app).fold(int, function),
     "count(of)": lambda app, function: stream(app).agg(n=count(function)),
-    "window fold": lambda app, function: stream(app).window(tumbling("1s")).fold(int, function),
+    "window fold": lambda app, function: stream(app).window(tumbling("1s"), grace="0s").fold(int, function),
     "table.map": lambda app, function: table(app).map(function),
     "table.filter": lambda app, function: table(app).filter(function),
     "table.join": lambda app, function: table(app).left_join(stream(app).count(), function),
@@ -77,7 +77,9 @@ USES = {
     "foreign merge": lambda app, function: stream(app).count().left_join(table(app), function, on=str),
     "lookup": lambda app, function: stream(app).left_join(table(app), function),
     "global on": lambda app, function: stream(app).join(table(app, everywhere=True), max, on=function),
-    "stream join": lambda app, function: stream(app).left_join(stream(app, "b"), function, within="1s"),
+    "stream join": lambda app, function: stream(app).left_join(
+        stream(app, "b"), function, within="1s", grace="0s"
+    ),
 }
 
 
@@ -295,7 +297,7 @@ DETOURS = {
     "repartition": lambda values, _app: values.key_by(lambda _: "k"),
     "in_order": lambda values, _app: values.filter(bool).in_order(),
     "stream join": lambda values, app: values.filter(bool).left_join(
-        stream(app, "b"), lambda left, _: left, within="1s"
+        stream(app, "b"), lambda left, _: left, within="1s", grace="0s"
     ),
 }
 
@@ -397,9 +399,9 @@ def test_defaults_that_json_cannot_restore_survive_a_repartition():
 
 GROUPINGS = {
     "table": lambda values: values,
-    "tumbling": lambda values: values.window(tumbling("1h")),
-    "sliding": lambda values: values.window(sliding("1h")),
-    "session": lambda values: values.window(session("1h")),
+    "tumbling": lambda values: values.window(tumbling("1h"), grace="0s"),
+    "sliding": lambda values: values.window(sliding("1h"), grace="0s"),
+    "session": lambda values: values.window(session("1h"), grace="0s"),
 }
 
 
