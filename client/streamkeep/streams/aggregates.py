@@ -9,7 +9,11 @@ from __future__ import annotations
 import importlib.util
 import operator
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
+from decimal import Context, Decimal
+from functools import reduce
 from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
@@ -21,6 +25,8 @@ V = TypeVar("V")
 V_contra = TypeVar("V_contra", contravariant=True)
 
 _time = operator.itemgetter(0)
+_DECIMALS = Context(prec=2_000)
+"""Python's default would round a sum to 28 digits. PostgreSQL lets a column declare 1,000."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,9 +62,9 @@ def count(of: Callable[[V], object] | None = None) -> Aggregate[V]:
 def count_distinct(of: Callable[[V], object] | None = None, *, limit: int = 100_000) -> Aggregate[V]:
     """Count the distinct values exactly.
 
-    In a stream or a window, each value adds 16 bytes to its key's state. Once a key has more than `limit`
-    values, its result is None, with a warning. The limits of one `agg` can add up to 300,000. The groups of a
-    table have no limit.
+    In a stream or a window, each value adds 16 bytes to its key's state. A record that would give its key
+    more than `limit` values fails. The limits of one `agg` can add up to 300,000. The groups of a table have
+    no limit.
     """
     if whole_number(limit) is None or not 1 <= limit <= distinct.MAX_DISTINCT:
         raise ValueError(f"limit must be a whole number from 1 to {distinct.MAX_DISTINCT}, not {limit!r}")
@@ -74,11 +80,12 @@ def count_distinct(of: Callable[[V], object] | None = None, *, limit: int = 100_
 
 
 def total(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Sum the values that the function `of` extracts from the records. The sum of no values is 0.
+    """Sum the values that the function `of` extracts from the records. As in SQL, the result is None if no
+    record has a value.
 
     Pass the values' type as `value` if it is not a plain JSON type, for example Decimal.
     """
-    return Aggregate("total", of, lambda inputs, _: sum(inputs), operator.add, _or_zero, _same, value)
+    return Aggregate("total", of, lambda inputs, _: _sum(inputs), _add, _same, _same, value)
 
 
 def mean(of: Callable[[V], float | None] | None = None) -> Aggregate[V]:
@@ -86,7 +93,7 @@ def mean(of: Callable[[V], float | None] | None = None) -> Aggregate[V]:
     return Aggregate(
         "mean",
         of,
-        lambda inputs, _: (float(sum(inputs)), len(inputs)),
+        lambda inputs, _: (float(_sum(inputs)), len(inputs)),
         lambda one, other: (one[0] + other[0], one[1] + other[1]),
         lambda state: state and state[0] / state[1],
         lambda _: tuple[float, int],
@@ -97,8 +104,8 @@ def percentile(percent: float, of: Callable[[V], Any] | None = None) -> Aggregat
     """Estimate the least value that `percent` of the values do not exceed, like SQL's `percentile_disc`.
     `percent` is from 1 to 100, so the median is `percentile(50, ...)`.
 
-    The result is a float within 1 % of that value, or None if no record has a value. It comes from a
-    DDSketch, so it does not depend on the order of the records.
+    The result is a float within 1 % of that value, or None if no record has a value. It is exact unless
+    another value is within 2 %, and does not depend on the order of the records.
     """
     if isinstance(percent, bool) or not isinstance(percent, int | float) or not 1 <= percent <= 100:
         raise ValueError(
@@ -186,6 +193,22 @@ def collect(limit: int, of: Callable[[V], Any] | None = None, *, value: Any = No
 def timed_type(kind: Any) -> Any:
     """Return the type `tuple[int, kind]`, which pairs a timestamp with a value."""
     return GenericAlias(tuple, (int, kind))
+
+
+def _sum(values: Sequence[Any]) -> Any:
+    if type(values[0]) in (int, float):
+        with suppress(TypeError):
+            if type(found := sum(values)) is not Decimal:
+                return found
+    return reduce(_add, values, timedelta() if type(values[0]) is timedelta else 0)
+
+
+def _add(one: Any, other: Any) -> Any:
+    if type(one) is not Decimal and type(other) is not Decimal:
+        return one + other
+    if type(one) is float or type(other) is float:  # A column's type has changed.
+        return float(one) + other if type(one) is Decimal else one + float(other)
+    return _DECIMALS.add(one, other)
 
 
 def _same(state: Any) -> Any:

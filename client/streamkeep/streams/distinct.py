@@ -24,6 +24,7 @@ EXACT = Context(prec=MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)
 
 _HASH_BYTES = 12
 _TOO_MANY = b""
+"""What releases before 0.9.0 stored in place of a set that had passed its limit."""
 
 
 def value_hash(value: Any) -> bytes:
@@ -33,8 +34,7 @@ def value_hash(value: Any) -> bytes:
 
 
 def set_of(values: Iterable[Any], limit: int) -> bytes:
-    hashes = set(map(value_hash, values))
-    return _TOO_MANY if len(hashes) > limit else b"".join(sorted(hashes))
+    return _limited(b"".join(sorted(set(map(value_hash, values)))), limit)
 
 
 def union(one: bytes, other: bytes, limit: int) -> bytes:
@@ -49,12 +49,20 @@ def union(one: bytes, other: bytes, limit: int) -> bytes:
         if not large.startswith(member, offset):
             pieces += (large[copied:offset], member)
             copied = offset
-    merged = b"".join([*pieces, large[copied:]])
-    return _TOO_MANY if len(merged) > limit * _HASH_BYTES else merged
+    return _limited(b"".join([*pieces, large[copied:]]), limit) if pieces else large
+
+
+def _limited(members: bytes, limit: int) -> bytes:
+    if len(members) > limit * _HASH_BYTES:
+        raise ValueError(
+            f"count_distinct() would pass its limit of {limit} values; increase limit=, or count by shorter "
+            "windows or more keys"
+        )
+    return members
 
 
 def size_of(members: bytes | None) -> int | None:
-    """Return the number of values, or None if it has passed the limit."""
+    """Return the number of values, or None if they are lost."""
     return None if members == _TOO_MANY else len(members or b"") // _HASH_BYTES
 
 

@@ -1,4 +1,4 @@
-"""Estimates percentiles with Datadog's DDSketch. This module performs no I/O.
+"""Estimates percentiles with the logarithmic bins of Datadog's DDSketch. This module performs no I/O.
 
 The library's sketches change in place, and have a counter for every bin between their extremes. An
 aggregate's state must be immutable and small, so it holds only the bins that have values.
@@ -6,47 +6,62 @@ aggregate's state must be immutable and small, so it holds only the bins that ha
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable
 from decimal import Decimal
 from fractions import Fraction
+from functools import lru_cache
+from itertools import accumulate
 from math import ceil, copysign
 from typing import Any
 
-from ddsketch import DDSketch, LogarithmicMapping
+from ddsketch import LogarithmicMapping
 
 Bins = dict[float, int]
-"""The number of values in each bin, by the value that represents the bin."""
+"""The number of values in each bin: by that value while they are all equal, and then by the bin's middle."""
 
 _RELATIVE_ERROR = 0.01
 _MAPPING = LogarithmicMapping(_RELATIVE_ERROR)
 
 
 def bins_of(values: Iterable[Any]) -> Bins:
-    return dict(Counter(map(_bin_of, values)))
+    return merge_bins({}, Counter(map(_number, values)))
 
 
 def merge_bins(one: Bins, other: Bins) -> Bins:
-    return one | {value: count + one.get(value, 0) for value, count in other.items()}
+    merged = one.copy()
+    known: dict[float, float] = {}
+    for value, count in other.items():
+        if value in merged:
+            merged[value] += count
+        elif (middle := _middle(value)) in merged:
+            merged[middle] += count
+        else:
+            known = known or dict(zip(map(_middle, merged), merged, strict=True))
+            if (neighbor := known.setdefault(middle, value)) == value:
+                merged[value] = count
+            else:
+                merged[middle] = merged.pop(neighbor) + count
+    return merged
 
 
-def estimate(bins: Bins, percent: float) -> float | None:
+def estimate(bins: Bins, percent: float) -> float:
     """Estimate the least value that `percent` of the values do not exceed."""
-    sketch, size = DDSketch(_RELATIVE_ERROR), sum(bins.values())
-    for value, count in bins.items():
-        sketch.add(value, count)
-    rank = max(1, ceil(Fraction(str(percent)) * size / 100))
-    # The library rounds ranks down, by which the 99th percentile of two values would be the smaller one.
-    found = sketch.get_quantile_value(1 if rank == size else (rank - 0.5) / (size - 1))
-    return None if found is None else float(found)
+    # A process of an earlier release can leave one bin under both its middle and a value.
+    values, counts = zip(*sorted(merge_bins({}, bins).items()), strict=True)
+    rank = max(1, ceil(Fraction(str(percent)) * sum(counts) / 100))
+    return float(values[bisect_left(list(accumulate(counts)), rank)])
 
 
-def _bin_of(value: Any) -> float:
+def _number(value: Any) -> float:
     if not isinstance(value, int | float | Decimal):
         raise TypeError(f"percentile() takes numbers, not a {type(value).__name__}")
-    magnitude = abs(float(value))
-    if magnitude > _MAPPING.max_possible / 2:
+    if abs(number := float(value)) > _MAPPING.max_possible / 2:
         raise ValueError(f"percentile() cannot take {value}, which is too large")
-    if magnitude <= _MAPPING.min_possible:
-        return 0.0
-    return copysign(_MAPPING.value(_MAPPING.key(magnitude)), value)
+    return number if abs(number) > _MAPPING.min_possible else 0.0
+
+
+@lru_cache(maxsize=16_384)
+def _middle(value: float) -> float:
+    return value and copysign(_MAPPING.value(_MAPPING.key(abs(value))), value)

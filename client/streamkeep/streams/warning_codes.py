@@ -36,14 +36,8 @@ class WarningCode(StrEnum):
 
     # --- Aggregates ---
 
-    DISTINCT_LIMIT = "distinct-limit"
-    """A key has more distinct values than its aggregate's limit."""
-
     WINDOW_RECOUNTED = "window-recounted"
     """A step may count a window's result more than once."""
-
-    NUMBERS_AS_TEXT = "numbers-as-text"
-    """`least`, `most` or `top` compares numbers as text. Convert them to `Decimal`."""
 
     NO_GROUP = "no-group"
     """`group_by` has left out rows whose group is None. Pass

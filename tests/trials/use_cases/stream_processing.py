@@ -24,7 +24,7 @@ COPY_TABLE = """create table flights (
 )"""
 ROWS = """select id, carrier, dep_delay, fare, ticket, scheduled, day, cast(boarding as char(8)), badge,
     is_full, {} from flights order by id"""
-TOTALS = "select carrier, count(*), coalesce(sum(dep_delay), 0) from flights group by carrier"
+TOTALS = "select carrier, count(*), sum(dep_delay) from flights group by carrier"
 
 
 def random_flight(rng, number):

@@ -4,11 +4,22 @@ import json
 import random
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
+from itertools import permutations
 
 import duckdb
 import pytest
 
-from streamkeep.streams import App, count, count_distinct, percentile, session, sliding, tumbling
+from streamkeep.streams import (
+    App,
+    ProcessingError,
+    count,
+    count_distinct,
+    percentile,
+    session,
+    sliding,
+    total,
+    tumbling,
+)
 
 PERCENTS = (1, 25, 50, 99, 99.9, 100)
 PLACES = pytest.mark.parametrize("window", [None, tumbling("1h"), sliding("1h"), session("1h")])
@@ -69,11 +80,30 @@ def test_missing_values_are_ignored():
 
 @PLACES
 @pytest.mark.parametrize("rekey", [False, True])
-def test_a_count_beyond_its_limit_is_none_with_a_warning_and_no_record_is_lost(window, rekey, caplog):
+def test_a_record_that_would_pass_the_limit_of_a_count_fails(window, rekey):
     columns = {"n": count_distinct(limit=3), "all": count()}
-    assert (aggregate([1, 2, 3, 1], window, rekey=rekey, **columns), caplog.text) == ({"n": 3, "all": 4}, "")
-    assert aggregate([1, 2, 3, 4, 1], window, rekey=rekey, **columns) == {"n": None, "all": 5}
-    assert caplog.text.count("limit of 3 distinct values") == 1
+    assert aggregate([1, 2, 3, 1], window, rekey=rekey, **columns) == {"n": 3, "all": 4}
+    with pytest.raises(ProcessingError, match="limit of 3 values"):
+        aggregate([1, 2, 3, 4, 1], window, rekey=rekey, **columns)
+    assert aggregate([1, 2, 3, 4, 1], window, rekey=rekey, errors="skip", **columns) == {"n": 3, "all": 4}
+
+
+@PLACES
+def test_a_percentile_is_exact_unless_another_value_is_close(window):
+    columns = {"median": percentile(50), "high": percentile(99)}
+    assert aggregate([404, 200, 404, 200, 200], window, **columns) == {"median": 200, "high": 404}
+
+
+def test_close_values_give_one_percentile_in_any_order():
+    results = {aggregate(values, p=percentile(99))["p"] for values in permutations([404, 404, 405, 406])}
+    assert len(results) == 1 and results.pop() == pytest.approx(406, rel=0.01)
+
+
+@PLACES
+@pytest.mark.parametrize("rekey", [False, True])
+def test_a_total_of_only_none_is_none(window, rekey):
+    assert aggregate([None, float("nan")], window, rekey=rekey, sum=total()) == {"sum": None}
+    assert aggregate([None, 0], window, rekey=rekey, sum=total()) == {"sum": 0}
 
 
 @pytest.mark.parametrize("bad", ["7", float("inf"), 10**400, [1]], ids=lambda bad: type(bad).__name__)

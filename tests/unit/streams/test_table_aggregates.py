@@ -21,7 +21,6 @@ from streamkeep.streams import (
     most,
     percentile,
     total,
-    tumbling,
 )
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.grouping import multiset, rows
@@ -32,7 +31,7 @@ GROUP, VALUE = itemgetter(0), itemgetter(1)
 SQL = {
     count: "count(v)",
     count_distinct: "count(DISTINCT v)",
-    total: "coalesce(sum(v), 0)",
+    total: "sum(v)",
     mean: "avg(v)",
     least: "min(v)",
     most: "max(v)",
@@ -249,41 +248,6 @@ def test_a_record_without_a_key_gets_none_after_a_merge_with_groups():
     with app.test() as test:
         test.send("events", b"1")
         assert test.read("all") == [(None, 1)]
-
-
-COMPARISONS = {
-    "table": lambda app, it: app.table("in", key=str, value=list).group_by(GROUP).agg(high=it),
-    "stream": lambda app, it: app.stream("in", key=str, value=list).agg(high=it),
-    "window": lambda app, it: app.stream("in", key=str, value=list).window(tumbling("1s")).agg(high=it),
-}
-
-
-@pytest.mark.parametrize("step", COMPARISONS)
-@pytest.mark.parametrize(
-    ("aggregate", "warns"),
-    [
-        (most(VALUE), True),
-        (least(lambda row: (row[1], 1)), True),
-        (most(VALUE, value=str), False),
-        (most(GROUP), False),
-        (most(lambda row: Decimal(row[1]), value=Decimal), False),
-    ],
-)
-def test_comparing_numbers_as_text_warns_once_and_names_decimal(step, aggregate, warns, caplog):
-    COMPARISONS[step](app := App("a"), aggregate)
-    with app.test() as test:
-        for price in ("100.00", "9.99"):
-            send(test, k=["2020-01-01", price])
-        test.end()
-    assert codes(caplog) == ["numbers-as-text"] * warns and ("Decimal" in caplog.text) == warns
-
-
-def test_ranking_by_numbers_as_text_warns(caplog):
-    app = App("a")
-    app.table("in", key=str, value=list).group_by(GROUP).top(1, by=VALUE)
-    with app.test() as test:
-        send(test, k=["a", "9.99"])
-    assert codes(caplog) == ["numbers-as-text"]
 
 
 def test_later_groupings_of_a_table_need_no_name_unless_nothing_tells_them_apart():

@@ -13,16 +13,11 @@ from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
-from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.reducers import MismatchError, Reducer, with_error_policy
 from streamkeep.streams.engine.state.expiry import Expiry
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.engine.text_numbers import check_results, compared_columns
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 _TIMESTAMPED = b"\x01"
 """The marker byte that starts a stored aggregate if it includes the time of its key's latest record.
@@ -57,28 +52,6 @@ def _split(data: bytes) -> tuple[int | None, bytes]:
     return split_timed_key(data[1:]) if data.startswith(_TIMESTAMPED) else (None, data)
 
 
-def report_passed_limits(operator: Operator, results: Iterable[tuple[Any, Any]]) -> None:
-    """Warn if a `count_distinct` has too many values for one of these keys and results."""
-    step = operator.step
-    for key, result in results:
-        for name, limit in step.config.reducer.limits.items():
-            if (
-                result
-                and result[name] is None
-                and operator.context.environment.may_warn(f"limit of {name}", step.name)
-            ):
-                warn(
-                    _logger,
-                    WarningCode.DISTINCT_LIMIT,
-                    "aggregate '%s' of step '%s' is None for keys that have passed its limit of %d distinct "
-                    "values, such as %r. Increase limit=, or count by shorter windows or more keys.",
-                    name,
-                    step.name,
-                    limit,
-                    key,
-                )
-
-
 class AggregateTable(StatefulOperator):
     """Maintains one aggregate for each key. Emits one update for each key that a batch has changed, and a
     deletion for each key that expires."""
@@ -86,7 +59,6 @@ class AggregateTable(StatefulOperator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, aggregate_codec(step.config.reducer))
         self._reducer = with_error_policy(step.config.reducer, context.environment.options)
-        self._compared = compared_columns(step.config.reducer.aggregates)
         self._expires = step.config.expire_after_ms is not None
         self._expiry = Expiry(step.config.expire_after_ms)
 
@@ -129,13 +101,6 @@ class AggregateTable(StatefulOperator):
             self.store.put(key, None)
             deletions.append((self.step.key.decode(key), None, deadline))
         self.emit(columns_of(deletions))
-
-    def emit(self, batch: Columns) -> None:
-        if self.step.config.reducer.limits:
-            report_passed_limits(self, zip(batch.keys, batch.values, strict=True))
-        if self._compared:
-            check_results(self.context, self.step.name, self._compared, batch.values)
-        super().emit(batch)
 
     def holds_results(self) -> bool:
         return bool(self._expiry)

@@ -61,9 +61,6 @@ class Reducer(ABC):
     """Whether `merge` can raise MismatchError."""
     empty_state: Any = None
     """A state whose result is that of no records, if the reducer has one."""
-    limits: Mapping[str, int] = {}
-    """The limit of each `count_distinct`, by name."""
-    aggregates: Mapping[str, Aggregate[Any]] = {}
 
     @abstractmethod
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail, /) -> Any:
@@ -191,11 +188,10 @@ class AggReducer(Reducer):
 
     def __init__(self, aggregates: Mapping[str, Aggregate[Any]], value_type: Any) -> None:
         check_aggregates(aggregates)
-        self.aggregates = aggregates
-        self.limits = {name: each.limit for name, each in aggregates.items() if each.limit}
-        if sum(self.limits.values()) > MAX_DISTINCT:
+        limits = {name: each.limit for name, each in aggregates.items() if each.limit}
+        if sum(limits.values()) > MAX_DISTINCT:
             raise ValueError(
-                f"the limits of {', '.join(self.limits)} add up to more than the {MAX_DISTINCT} values that "
+                f"the limits of {', '.join(limits)} add up to more than the {MAX_DISTINCT} values that "
                 "a key's state can hold; pass a lower limit= to count_distinct"
             )
         self.empty_state = (None,) * len(aggregates)

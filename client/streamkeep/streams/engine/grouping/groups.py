@@ -9,9 +9,8 @@ import msgspec
 from msgspec import Struct
 
 from streamkeep.streams.codecs import Codec
-from streamkeep.streams.engine.grouping.reversible import Count, Extreme, Listing, Tally
+from streamkeep.streams.engine.grouping.reversible import Count, Listing, Tally
 from streamkeep.streams.engine.reducers import aggregates_trait
-from streamkeep.streams.engine.text_numbers import compared_columns
 from streamkeep.streams.null_keys import with_null_key
 from streamkeep_common.limits import KIB
 
@@ -74,8 +73,6 @@ class Grouping:
         self.aggregates = aggregates
         self.kinds = {column: aggregates[column].kind for column in sorted(aggregates)}
         self.listings = [each for each in aggregates.values() if isinstance(each, Listing)]
-        extremes = {name: each.aggregate for name, each in aggregates.items() if isinstance(each, Extreme)}
-        self.compared = compared_columns(extremes)
         self.traits = (aggregates_trait(self.kinds),)
         self.fields = {f"value_{index}": column for index, column in enumerate(self.kinds)}
         """The aggregates' names, which need not be identifiers, by their attributes in `values_type`."""

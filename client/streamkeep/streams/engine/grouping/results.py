@@ -22,7 +22,6 @@ from streamkeep.streams.engine.key_checks import check_equal_keys_have_equal_byt
 from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.engine.text_numbers import check_results
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.json_types import encode_json
 
@@ -94,11 +93,6 @@ class GroupResults(GroupOperator):
         group = self.store.get(key) or Group()
         self._apply(key, group, changes)
         return self._store_group(key, group)
-
-    def emit(self, batch: Columns) -> None:
-        if self.grouping.compared:
-            check_results(self.context, self.step.name, self.grouping.compared, batch.values)
-        super().emit(batch)
 
     def flush(self) -> None:
         due = self._postponed.take_due()

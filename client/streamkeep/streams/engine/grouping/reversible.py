@@ -91,6 +91,8 @@ class Total(Count):
         tally.total = EXACT.subtract(EXACT.add(tally.total, _exact_sum(added)), _exact_sum(removed))
 
     def result(self, tallies: Tallies) -> Any:
+        if not tallies:
+            return None
         total = _sum_of(tallies)
         if "timedelta" in tallies:
             if len(tallies) > 1:
@@ -117,7 +119,6 @@ class Extreme(Count):
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         super().__init__(aggregate)
-        self.aggregate = aggregate
         self._choose = min if self.kind == "least" else max
         declared = aggregate.input_type
         self._accepted = _NUMBERS if declared in _NUMBERS else declared if type(declared) is type else object

@@ -22,7 +22,6 @@ from streamkeep.streams.engine.grouping.reversible import Count, Listing, Total
 from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
 from streamkeep.streams.engine.operator import StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.engine.text_numbers import check_ranked
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep_common.client_log import get_logger
 
@@ -181,7 +180,6 @@ class GroupRows(StatefulOperator):
         self, listing: Listing, rows: Sequence[Any], positions: Sequence[bytes]
     ) -> tuple[Sequence[Any], Errors]:
         ranked, errors = ([None] * len(rows), {}) if listing.by is None else map_column(listing.by, rows)
-        check_ranked(self.context, self._grouping.name, ranked)
         members, failures = map_column(listing.member, rows, ranked, positions, [self._version] * len(rows))
         return [each and contributed(each) for each in members], failures | errors
 

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 from streamkeep.streams.aggregates import timed_type
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.added_aggregates import reducer_codec
-from streamkeep.streams.engine.aggregation import report_passed_limits
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import report_late, report_partly_late, report_recounts
@@ -20,7 +19,6 @@ from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_p
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.engine.text_numbers import check_results, compared_columns
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.streams.windows import Window, WindowSpec, local_day
@@ -48,7 +46,6 @@ class WindowOperator(StatefulOperator, ABC):
         self._rebuilt = context.environment.lead_in.windows.get(step)
         self.reducer = with_error_policy(step.config.reducer, context.environment.options)
         self.window: WindowSpec = step.config.window
-        self._compared = compared_columns(step.config.reducer.aggregates)
         self.late: Operator | None = None
         self.delay_ms = self.window.grace_ms + (self.window.size_ms if self.window.emits_updates else 0)
 
@@ -96,13 +93,6 @@ class WindowOperator(StatefulOperator, ABC):
             for _, start, end, _, _ in results
         ]
         return headers if any(headers) else None
-
-    def emit(self, batch: Columns) -> None:
-        if self.step.config.reducer.limits:
-            report_passed_limits(self, zip(batch.keys, (each.value for each in batch.values), strict=True))
-        if self._compared:
-            check_results(self.context, self.step.name, self._compared, (each.value for each in batch.values))
-        super().emit(batch)
 
     def emit_late(self, batch: Columns, indexes: Sequence[int]) -> None:
         """Pass late records to the program if it reads them, and otherwise report that they are lost."""
