@@ -146,15 +146,16 @@ def test_topics_with_different_forms_may_be_merged(cluster):
         assert sorted(view.values()) == list(range(1, 25))
 
 
-@pytest.mark.parametrize("numbers", [[], NUMBERS])
-def test_topics_with_different_forms_may_be_joined_if_their_producers_choose_partitions(cluster, numbers):
+def test_topics_with_different_forms_are_joined_until_a_key_is_in_another_partition(cluster):
     tables = Tables(cluster, UUID)
     # By chance, the first record of each topic is where the default partitioner would have put it.
     first = AT_ZERO_IN_BOTH_FORMS
-    for batch in ([first], numbers):
-        tables.send("left", batch, partition=0)
-        tables.send("right", batch, as_rows=False, partition=0)
-    assert tables.run(by_key) == {tables.key_of(each): [each, each] for each in (first, *numbers)}
+    tables.send("left", [first], partition=0)
+    tables.send("right", [first], as_rows=False, partition=0)
+    assert tables.run(by_key) == {tables.key_of(first): [first, first]}
+    tables.send("left", NUMBERS, partition=0)
+    with pytest.raises(TopologyError, match="would miss rows"):
+        tables.run(by_key)
 
 
 def test_stored_groups_are_not_moved_for_a_new_join(cluster):

@@ -11,10 +11,10 @@ import pytest
 
 from streamkeep import Client
 from streamkeep.blocking import Producer
-from streamkeep.streams import App, tumbling
+from streamkeep.streams import App, StateError, tumbling
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.testing import Cluster
-from tests.integration.test_streams import running, until
+from tests.integration.test_streams import running, send, until
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +78,7 @@ class Shop:
     country: str = "de"
 
 
-def test_an_application_of_an_earlier_release_keeps_its_keys_and_warns_of_a_split(cluster, topic, caplog):
+def test_an_application_of_an_earlier_release_keeps_its_keys_and_stops_at_a_split(cluster, topic):
     def as_released(registry, about):
         about.whole_keys = False
         return registry.record(about)
@@ -89,12 +89,15 @@ def test_an_application_of_an_earlier_release_keeps_its_keys_and_warns_of_a_spli
     shops.key_by(lambda shop: shop, key=Shop).count().to(f"{topic}-out")
     app.run(cluster.bootstrap, until="end", finish=True)
     change(cluster, topic, as_released)
-    with Producer(cluster.bootstrap) as producer:
-        producer.send_many(topic, keys)
-    app.run(cluster.bootstrap, until="end", finish=True)
-    assert {each.key for each in cluster.records(f"{topic}-out")} == set(keys)
-    assert {each.value for each in cluster.records(f"{topic}-copy")} == {keys[1]}
-    assert caplog.text.count("splits the equal keys") == 1
+    send(cluster, topic, keys[0].decode())
+    app.run(cluster.bootstrap, until="end")
+    send(cluster, topic, " ".join(map(bytes.decode, keys)))
+    with pytest.raises(StateError, match=r"would keep the equal keys .* apart"):
+        app.run(cluster.bootstrap, until="end")
+    assert [each.key for each in cluster.records(f"{topic}-out")] == keys[:1]
+    change(cluster, topic, lambda registry, about: registry.reset(about, []))
+    app.run(cluster.bootstrap, until="end")
+    assert (keys[1], b"3") in [(each.key, each.value) for each in cluster.records(f"{topic}-out")]
 
 
 def test_a_query_warns_once_of_keys_that_another_process_has(cluster, topic, caplog):

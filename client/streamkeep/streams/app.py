@@ -244,14 +244,14 @@ class App:
         }
         if min(counts.values(), default=1) < 1:
             raise ValueError("partitions must be at least 1")
-        layout = Layout(plan(self._graph), counts)
+        layout = Layout(plan(self._graph, partitions=counts), counts)
         run = MemoryRun(layout, self._options, END_OF_TIME if now is None else instant_ms(now))
         with closing(run), self._running(run):
             yield Driver(run, self._sources)
 
     def describe(self, style: Literal["text", "mermaid"] = "text") -> str:
         """Describe the application's topics, steps and state stores as a text tree or a Mermaid flowchart.
-        This needs no cluster.
+        This needs no cluster, and so omits the repartition topics that depend on a source's partition count.
         """
         if style not in ("text", "mermaid"):
             raise ValueError(f"style must be 'text' or 'mermaid', not {style!r}")

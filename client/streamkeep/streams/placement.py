@@ -56,6 +56,7 @@ class _RowHashes(KeyHashes):
 
 
 _CANONICAL = KeyHashes()
+ROW_HASHES = _RowHashes(RowKeys())
 
 
 class Placements:

@@ -28,12 +28,6 @@ class WarningCode(StrEnum):
     TIME_HELD_BACK = "time-held-back"
     """A step waits for a partition that gets no records."""
 
-    SPLIT_KEYS = "split-keys"
-    """Equal keys are serialized differently, and so have separate results."""
-
-    MISPLACED_KEYS = "misplaced-keys"
-    """A producer uses another partitioner."""
-
     # --- Aggregates ---
 
     WINDOW_RECOUNTED = "window-recounted"

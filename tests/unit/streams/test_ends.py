@@ -97,9 +97,9 @@ def test_a_partition_with_table_updates_but_no_stream_holds_no_window_open(table
     rates = app.stream("in", key=str).join(TABLES[table](app), lambda _, rate: rate)
     rates.key_by(lambda _: "all").window(tumbling("1s"), grace="0s").count().to("out")
     with app.test(partitions=2) as test:
-        test.send("rates", 1, key="k", at=0, partition=0)
-        test.send("in", "x", key="k", at=1, partition=0)
+        test.send("rates", 1, key="a", at=0, partition=0)
+        test.send("in", "x", key="a", at=1, partition=0)
         for second in range(20):
-            test.send("rates", 1, key="other", at=second * 1_000, partition=1)
+            test.send("rates", 1, key="d", at=second * 1_000, partition=1)
             stay_silent(test, 1, {0, 1})
         assert results(test) == [(0, 1_000, 1)]

@@ -97,17 +97,6 @@ def test_a_table_in_other_partitions_than_a_repartitioned_stream_stops_the_join(
         send_spaced_keys(test)
 
 
-def test_topics_that_share_another_placement_are_joined_with_a_warning(caplog):
-    app = App("a")
-    app.stream("sales", key=Item, value=int).join(app.table("prices", key=Item, value=int), max).to("out")
-    with app.test(partitions=4) as test:
-        test.send("prices", 7, key=Item("a", 1), partition=0)
-        test.send("sales", 1, key=Item("a", 1), partition=0)
-        test.send("prices", 8, key=Item("a", 1), partition=1)
-        assert [value for _, value in test.read("out")] == [7]
-    assert "expects it in partition" in caplog.text
-
-
 class Reversed(Struct):
     size: float
     shop: str

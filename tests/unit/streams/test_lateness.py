@@ -2,7 +2,6 @@
 
 import random
 from collections import Counter
-from zlib import crc32
 
 import pytest
 
@@ -145,17 +144,3 @@ def test_a_time_in_seconds_is_kept_with_one_warning(time, warnings, caplog):
         test.send("in", time)
         assert [each.timestamp_ms for each in test.records("out")] == [time, time]
     assert caplog.text.count("in seconds") == warnings
-
-
-@pytest.mark.parametrize("names", ["murmur2", "crc32", "own", "murmur2 crc32", "own murmur2"])
-def test_only_a_mix_of_partitioners_gives_a_warning(names, caplog):
-    app = App("a")
-    app.stream("in", key=str).count()
-    with app.test(partitions=6) as test:
-        for name in names.split():
-            for number in range(30):
-                key = b"user-%d" % number
-                test.send(
-                    "in", b"x", key=key, partition={"crc32": crc32(key) % 6, "own": number % 6}.get(name)
-                )
-    assert caplog.text.count("murmur2_random") == names.count(" ")

@@ -81,8 +81,6 @@ class Environment:
 
     This is used to detect equal keys that are serialized differently.
     """
-    seen_defaults: dict[tuple[str, bytes], bytes] = field(default_factory=dict)
-    """Recent keys as they were serialized, by the step's name and their form with all defaults."""
     partitioners: dict[Step, PartitionerWatch] = field(default_factory=dict)
     warned_ms: dict[tuple[str, str], int] = field(default_factory=dict)
 

@@ -4,7 +4,8 @@ state even if they were serialized differently.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
+from itertools import islice
 
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.codecs import Codec, canonical_key
@@ -12,15 +13,14 @@ from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
-from streamkeep.streams.engine.step import QUERIED, READING, Role, Step
+from streamkeep.streams.engine.step import QUERIED, READING, STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.errors import StateError, TopologyError
-from streamkeep.streams.placement import RowKeys
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
-from streamkeep_common.partitioning import positive_murmur2
+from streamkeep.streams.placement import ROW_HASHES
+from streamkeep_common.partitioning import KeyHashes
 
-_logger = get_logger(__name__)
 _MAX_SEEN_KEYS = 100_000
+_RESTORED_SAMPLE = 10_000
+_CRC32 = KeyHashes("crc32")
 
 MOVED_ROWS = (
     "If a table's topic has gained partitions, old rows in a key's former partition can overwrite newer "
@@ -42,46 +42,29 @@ def check_equal_keys_have_equal_bytes(step: Step, context: Context, keys: Iterab
     """Raise StateError if two keys are equal but serialize to different bytes, because they would get
     separate state. `keys` are compared with the keys that the step has recently seen in this process.
     """
-    variants = step.key.variants
-    if variants is None or not variants.can_conflict:
+    variants, defaults = step.key.variants, step.key.defaults
+    if variants is not None and not variants.can_conflict:
+        variants = None
+    if defaults is not None and (defaults.are_written or not defaults.are_declared):
+        defaults = None
+    if variants is None and defaults is None:
         return
     seen = context.environment.seen_keys.setdefault(step, {})
     if len(seen) > _MAX_SEEN_KEYS:
         seen.clear()
     for key in dict.fromkeys(filter(None, keys)):
-        if (other := seen.setdefault(variants.identity(key), key)) == key:
+        whole = defaults.whole(key) if defaults else key
+        if (other := seen.setdefault(variants.identity(whole) if variants else whole, key)) == key:
             continue
         problem = (
             f"step '{step.label}' would keep the equal keys {other!r} and {key!r} apart, in separate state"
         )
-        if variants.uncompared:
+        if variants and variants.uncompared:
             raise StateError(
                 f"{problem}: {', '.join(variants.uncompared)} has compare=False",
                 advice="Remove the field from the key's type, or remove compare=False.",
             )
         raise StateError(problem, advice=_reset_advice(context.environment.options.name))
-
-
-def warn_of_split_keys(step: Step, context: Context, keys: Iterable[bytes | None]) -> None:
-    """Warn once if an application that keeps its keys' bytes has a key with and without its defaults."""
-    defaults, environment = step.key.defaults, context.environment
-    if defaults is None or defaults.are_written or not defaults.are_declared:
-        return
-    seen = environment.seen_defaults
-    if len(seen) > _MAX_SEEN_KEYS:
-        seen.clear()
-    for key in dict.fromkeys(filter(None, keys)):
-        other = seen.setdefault((step.name, defaults.whole(key)), key)
-        if other != key and environment.may_warn("split keys", step.name, once=True):
-            warn(
-                _logger,
-                WarningCode.SPLIT_KEYS,
-                "step '%s' splits the equal keys %r and %r, because one lacks a field's default. %s",
-                step.label,
-                other,
-                key,
-                _reset_advice(environment.options.name),
-            )
 
 
 def _reset_advice(app: str) -> str:
@@ -100,13 +83,13 @@ def _has_variants(step: Step) -> bool:
 
 
 class Placement:
-    """Checks that each key of a stateful step arrives in the partition that the default partitioner would
-    choose for it. Otherwise a join would miss matches, or equal keys would get separate state.
-    """
+    """Stops a stateful step whose equal keys may be in different partitions, because a join would miss
+    matches, and equal keys would get separate state.
 
-    # A misplaced key is an error if any input is repartitioned, because the key would miss its join partners.
-    # Otherwise it is a warning, because all producers may share a custom partitioner. Only queries across
-    # processes then cannot find the key's task.
+    A join needs all keys where one known partitioner puts them, since nothing else shows that a match is
+    missed. Beside a repartition topic, that is the default one. Other steps, and the joins that an earlier
+    release created, accept any partitioner until their keys show that there are several.
+    """
 
     def __init__(self, step: Step, context: Context) -> None:
         self._step = step
@@ -123,83 +106,61 @@ class Placement:
         self._is_repartitioned = Role.RECEIVE in roles
         has_address = context.environment.options.address is not None
         self._is_routed = has_address and step.role in QUERIED and Role.SOURCE in roles
-        may_miss = _has_variants(step) or (len(step.inputs) > 1 and Role.SOURCE in roles)
-        self._is_fatal = may_miss and self._is_repartitioned
-        self._is_active = self._partitions > 1 and (may_miss or self._is_routed)
+        joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
+        self._follows_repartition = self._is_repartitioned and (joins_source or _has_variants(step))
+        self._is_strict = self._follows_repartition or (joins_source and not step.is_inherited)
+        is_checked = not joins_source and underlying_table(step.inputs[0]).role in STATEFUL - {Role.ORDER}
         self._watch: PartitionerWatch | None = None
-        if (
-            self._partitions > 1
-            and Role.SOURCE in roles
-            and not self._is_active
-            and step.role is not Role.ORDER
+        if self._partitions > 1 and (
+            self._is_strict or self._is_routed or (Role.SOURCE in roles and not is_checked)
         ):
-            self._watch = context.environment.partitioners.setdefault(
-                step, PartitionerWatch(self._partitions)
-            )
+            watch = PartitionerWatch(self._partitions, self._known_partitioners())
+            self._watch = context.environment.partitioners.setdefault(step, watch)
 
-    def sample(self, keys: Sequence[bytes]) -> None:
-        """Warn once if the step works with any partitioner, but its topics are written with several."""
-        if self._watch is None or (evidence := self._watch.conflict(keys, self._partition)) is None:
-            return
-        self._watch = None
-        topics = ", ".join(each.topic for side in self._readers for each in side if each.role is Role.SOURCE)
-        if self._context.environment.may_warn("partitioners", topics, once=True):
-            warn(
-                _logger,
-                WarningCode.MISPLACED_KEYS,
-                "step '%s' keeps separate results for equal keys in different partitions of topic '%s': %s. "
-                "Give all producers the same partitioner (partitioner=murmur2_random in librdkafka), or "
-                "repartition the topic with key_by. Added partitions can also be the cause.%s",
-                self._step.name,
-                topics,
-                evidence,
-                f" {MOVED_ROWS}" if self._step.role is Role.TABLE else "",
-            )
+    def _known_partitioners(self) -> list[KeyHashes]:
+        if self._follows_repartition:
+            return [self._hashes]
+        # Topics of rows are not recognized as such if they were empty at the start.
+        return [self._hashes, _CRC32, *([ROW_HASHES] if _has_variants(self._step) else [])]
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
-        """Check that the keys from the step's input number `side` belong in this task's partition.
-
-        A misplaced key raises TopologyError or StateError if any input of the step is repartitioned.
-        Otherwise it causes one warning, and no further keys are checked.
-        """
-        if not self._is_active or (key := self._misplaced(keys)) is None:
+        """Raise TopologyError or StateError unless the keys from the step's input number `side` may be in
+        this task's partition."""
+        if self._watch is None:
             return
-        topics = [each.topic for each in self._readers[side] if each.role is Role.SOURCE]
-        if not topics:
-            raise self._state_error(
+        distinct = dict.fromkeys(keys)
+        if self._is_strict:
+            if stray := self._watch.stray(distinct, self._partition):
+                raise self._stray_error(*stray, side)
+        elif evidence := self._watch.conflict(distinct, self._partition):
+            raise self._conflict_error(evidence)
+        if self._is_routed and (key := self._misplaced(distinct)) is not None:
+            self._is_routed = False
+            place = self._describe(key, self._hashes[key] % self._partitions, side)
+            self._context.environment.misplaced[self._step.topic] = place
+
+    def _describe(self, key: bytes, expected: int, side: int) -> str:
+        topics = ", ".join(each.topic for each in self._readers[side] if each.role is Role.SOURCE)
+        return (
+            f"key {key!r} of topic '{topics}' is in partition {self._partition}, but step "
+            f"'{self._step.name}' expects it in partition {expected}: the producer uses another partitioner "
+            "or serializes the key differently, or partitions were added since"
+        )
+
+    def _stray_error(self, key: bytes, expected: int, side: int) -> TopologyError | StateError:
+        if all(each.role is Role.RECEIVE for each in self._readers[side]):
+            return self._state_error(
                 f"has pending input for key {key!r} that was serialized and partitioned differently"
             )
-        description = (
-            f"key {key!r} of topic '{', '.join(topics)}' is in partition {self._partition}, but step "
-            f"'{self._step.name}' expects it in partition {self._hashes[key] % self._partitions}: the "
-            "producer uses another partitioner or serializes the key differently, or partitions were added "
-            "since"
+        advice = (
+            'Copy the topic of a table with app.table(...).to("copy") and join a table of the copy, and give '
+            f"a stream a key_by. Then run `streamctl streams reset {self._app}`. Neither is needed for a "
+            "topic that has always had the default partitioner (murmur2_random in librdkafka)."
         )
-        advice = self._advice(key, side)
-        if self._is_fatal:
-            raise TopologyError(f"{description}, so the join would miss rows", advice=advice)
-        self._is_active = False
-        if self._is_routed:
-            self._context.environment.misplaced[self._step.topic] = description
-        warn(
-            _logger,
-            WarningCode.MISPLACED_KEYS,
-            "%s. Joins will miss matches unless all producers use the same partitioner%s. %s",
-            description,
-            ", and queries cannot find the process that has a key" if self._is_routed else "",
-            advice,
-        )
-
-    def _advice(self, key: bytes, side: int) -> str:
-        advice = "Repartition the topic with key_by, or read a table with everywhere=True."
-        if self._step.role is Role.FOREIGN_KEY:
-            advice = (
-                'Copy the topic with app.table(...).to("copy") and join a table of the copy, or give its '
-                "producers the default partitioner (murmur2_random in librdkafka)."
-            )
         if any(each.is_table for each in self._readers[side]):
             advice += f" {MOVED_ROWS}"
-        if self._is_fatal and self._is_placed_as_row(key, side):
+        is_json = self._step.inputs[side].key.name == "json"
+        if self._follows_repartition and is_json and ROW_HASHES[key] % self._partitions == self._partition:
             # One key cannot prove it, because any partitioner may choose that partition.
             advice = (
                 "The key is where the PostgreSQL source or to_rows would put it. If one of them writes the "
@@ -207,11 +168,25 @@ class Placement:
                 f"rows meanwhile, it stops again and needs `streamctl streams reset {self._app}`. "
                 f"For any other producer: {advice}"
             )
-        return advice
+        return TopologyError(
+            f"{self._describe(key, expected, side)}, so the join would miss rows", advice=advice
+        )
 
-    def _is_placed_as_row(self, key: bytes, side: int) -> bool:
-        is_json = self._step.inputs[side].key.name == "json"
-        return is_json and positive_murmur2(RowKeys().hashed(key)) % self._partitions == self._partition
+    def _conflict_error(self, evidence: str) -> TopologyError:
+        topics = [repr(each.topic) for side in self._readers for each in side if each.role is Role.SOURCE]
+        remedy = "Put a key_by before the step, and then in_order() if it depends on the order of records."
+        if self._step.role is Role.TABLE:
+            remedy = (
+                "Rows in different partitions have no order. Give all producers one partitioner "
+                "(murmur2_random in librdkafka), write the current rows to a new topic, and read that."
+            )
+        elif self._step.is_inherited:
+            remedy = f"A reset alone repairs a count or agg. For any other step: {remedy}"
+        return TopologyError(
+            f"step '{self._step.name}' would keep equal keys of {', '.join(topics)} apart: {evidence}. "
+            "The producers do not use the same partitioner, or partitions were added",
+            advice=f"{remedy} Run `streamctl streams reset {self._app}` before the next start.",
+        )
 
     def open_state(self, backend: Backend) -> Backend:
         """Check the keys of a restored state store, and return a backend that finds them even in older
@@ -224,9 +199,10 @@ class Placement:
             stored_keys = self._older_keys(backend, offset)
             backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
             check_equal_keys_have_equal_bytes(self._step, self._context, _record_keys(backend, offset))
-            warn_of_split_keys(self._step, self._context, _record_keys(backend, offset))
-        if self._is_routed and not self._is_fatal:
-            self.check_records(key[offset:] for key in backend)
+        if self._watch is not None and not self._follows_repartition:
+            # The keys of earlier runs may be from another producer than those to come.
+            keys = _record_keys(backend, offset)
+            self.check_records(keys if self._is_routed else islice(keys, _RESTORED_SAMPLE), side=-1)
         return backend
 
     def check_references(self, codec: Codec, keys: Iterable[bytes]) -> None:

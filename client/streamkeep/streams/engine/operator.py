@@ -16,7 +16,6 @@ from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.key_checks import (
     Placement,
     check_equal_keys_have_equal_bytes,
-    warn_of_split_keys,
 )
 from streamkeep.streams.engine.messages import Partial, Row
 from streamkeep.streams.engine.reach import has_foreign_key_join
@@ -202,7 +201,6 @@ class Operator:
         keys, errors = map_column(
             codec.encode, all_with_defaults(batch.keys) if adds_defaults else batch.keys
         )
-        warn_of_split_keys(self.step, self.context, keys)
         for index, error in errors.items():
             errors[index] = TypeError(
                 f"the key {batch.keys[index]!r} cannot be written as {codec.name} ({error}); "
@@ -284,7 +282,6 @@ class StatefulOperator(Operator):
         batch, keys = super().encode_keys(batch, side, required=required)
         if self.step.role is not Role.ORDER:
             self.placement.check_records(keys, side)
-        self.placement.sample(keys)
         return batch, keys
 
     def canonical_partials(self, partials: Iterable[Partial]) -> Iterable[Partial]:
@@ -301,7 +298,6 @@ class StatefulOperator(Operator):
         ]
         self.placement.check_records(each[1] for each in normalized)
         check_equal_keys_have_equal_bytes(self.step, self.context, (each[1] for each in normalized))
-        warn_of_split_keys(self.step, self.context, (each[1] for each in normalized))
         return normalized
 
     def fail_partial(self, key: bytes, result: Any, time: int, records: int, error: Exception) -> None:

@@ -1,39 +1,54 @@
-"""Notices from a sample of keys that the producers of a topic use different partitioners. No I/O."""
+"""Finds out from the keys of a step whether their producers send equal keys to one partition. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from zlib import crc32
+from collections.abc import Collection, Sequence
 
-from streamkeep_common.partitioning import positive_murmur2
+from streamkeep_common.partitioning import KeyHashes
 
-_SAMPLES_PER_BATCH = 4
-"""A batch has one producer, so a few of its keys tell which partitioner placed them all."""
-_MAX_KEYS = 10_000
-_MAX_KEY_BYTES = 256
+_MAX_KEYS = 100_000
+_CONCLUSIVE_KEYS = 64
+"""A custom partitioner may put fewer keys by chance where one of the known ones would."""
 
 
 class PartitionerWatch:
-    """Watches one step's keys in all tasks of a process. Any one partitioner gives right results."""
+    """Watches one step's keys in all tasks of a process. `known` are the partitioners that it may meet."""
 
-    def __init__(self, partitions: int) -> None:
+    def __init__(self, partitions: int, known: Sequence[KeyHashes]) -> None:
         self._partitions = partitions
-        self._places: dict[bytes, int] = {}
-        self._hashes: set[tuple[bool, bool]] = set()
-        """Whether murmur2 and CRC32 explain a key's partition, for the keys so far."""
+        self._known = self._fitting = known
+        self._places: dict[int, int] = {}
+        """The partition of each recent key, by its `hash`, which bounds the memory of a long key."""
+        self._matches: set[tuple[bool, ...]] = set()
+        """Which of the known partitioners explain a key's partition, for a sample of the keys so far."""
+        self._sampled = 0
 
-    def conflict(self, keys: Sequence[bytes], partition: int) -> str | None:
-        """Sample a batch of a partition. Return the evidence, if equal keys go to different partitions."""
+    def stray(self, keys: Collection[bytes], partition: int) -> tuple[bytes, int] | None:
+        """Return a key and its expected partition, unless one known partitioner has placed all keys."""
+        count = self._partitions
+        fitting = [it for it in self._fitting if all(it[key] % count == partition for key in keys)]
+        if fitting:
+            self._fitting = fitting
+            return None
+        places = ((key, self._fitting[0][key] % count) for key in keys)
+        return next(each for each in places if each[1] != partition)
+
+    def conflict(self, keys: Collection[bytes], partition: int) -> str | None:
+        """Return the evidence if equal keys go to different partitions. Any one partitioner may be used."""
         if len(self._places) > _MAX_KEYS:
             self._places.clear()
-        for key in keys[:: len(keys) // _SAMPLES_PER_BATCH + 1]:
-            if (other := self._places.get(key)) is None and len(key) <= _MAX_KEY_BYTES:
-                self._places[key] = partition
-                murmur, crc = positive_murmur2(key) % self._partitions, crc32(key) % self._partitions
-                self._hashes.add((murmur == partition, crc == partition))
-            elif other not in (None, partition):
-                return f"the same key is in partitions {other} and {partition}"
-        # A key that neither explains points to a third partitioner, which agrees with both by chance.
-        if self._hashes - {(True, True)} == {(True, False), (False, True)}:
-            return "some keys seem to be placed by murmur2, and others by librdkafka's CRC32"
+        new = []
+        for key in keys:
+            if (other := self._places.get(hash(key))) is None:
+                self._places[hash(key)] = partition
+                new.append(key)
+            elif other != partition:
+                return f"key {key!r} is in partitions {other} and {partition}"
+        # The key's other partition may be in another process, but two partitioners show in each partition.
+        for key in new[:_CONCLUSIVE_KEYS]:
+            self._matches.add(tuple(each[key] % self._partitions == partition for each in self._known))
+            self._sampled += 1
+        is_explained = self._sampled >= _CONCLUSIVE_KEYS and all(map(any, self._matches))
+        if is_explained and not any(map(all, zip(*self._matches, strict=True))):
+            return "some keys are placed by murmur2, and others by librdkafka's CRC32"
         return None

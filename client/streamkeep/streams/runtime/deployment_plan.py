@@ -113,10 +113,11 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
     to run is that of the plan's layout."""
     admin, registry = ClusterAdmin(client), Registry(client, declared.app)
     stored = await registry.about()
-    graph = planner.plan(declared, stored.inherited_topics if stored else ())
+    inherited, recorded = (stored.inherited_topics, list(stored.internal)) if stored else (set(), [])
+    sources = await partition_counts(admin, external_topics(declared))
+    graph = planner.plan(declared, inherited, sources, recorded)
     named = [*(step.topic for step in graph.steps), *graph.global_topics]
     named = list(filter(None, [*named, registry.topic, offsets_topic(graph.app), options.dead_letter_topic]))
-    recorded = [] if stored is None else list(stored.internal)
     existing = await partition_counts(admin, named + recorded)
     looked_up = (topic for topic in graph.global_topics if topic not in graph.output_topics)
     await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)

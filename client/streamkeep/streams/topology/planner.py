@@ -3,9 +3,10 @@ time."""
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from dataclasses import replace
 
+from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.inputs import Receiver
 from streamkeep.streams.engine.ordering import InOrder, WaitForTable
 from streamkeep.streams.engine.recounts import rolled_up_window
@@ -23,15 +24,25 @@ ORDERED = ".ordered"
 _KEEPS_ORDER = frozenset({Role.STATELESS, Role.REKEY, Role.TABLE, Role.LOOKUP})
 
 
-def plan(declared: Graph, inherited: Container[str] = ()) -> Graph:
+def plan(
+    declared: Graph,
+    inherited: Container[str] = (),
+    partitions: Mapping[str, int] | None = None,
+    recorded: Container[str] = (),
+) -> Graph:
     """Return the graph to run: the declared steps plus the repartition topics and ordering buffers that they
-    need. `inherited` is `About.inherited_topics`. Raises TopologyError if the steps cannot be run."""
+    need. Raises TopologyError if the steps cannot be run.
+
+    `inherited` is `About.inherited_topics`, `partitions` has the partition counts of the sources, and
+    `recorded` the internal topics that the application has already.
+    """
     if not declared.steps:
         raise TopologyError(
             f"application '{declared.app}' reads no topic", advice="Begin with app.stream(...)."
         )
     steps = _marked(declared.steps, inherited)
-    planner = _Planner(declared, steps)
+    spread = {topic for topic, count in (partitions or {}).items() if count > 1} - declared.output_topics
+    planner = _Planner(declared, steps, spread, recorded)
     for step in steps:
         planner.add(step)
     return planner.graph
@@ -49,7 +60,14 @@ def _marked(steps: list[Step], inherited: Container[str]) -> list[Step]:
 
 
 class _Planner:
-    def __init__(self, declared: Graph, steps: list[Step]) -> None:
+    def __init__(
+        self, declared: Graph, steps: list[Step], spread: Container[str], recorded: Container[str]
+    ) -> None:
+        self._spread = spread
+        """The sources in which other producers choose among several partitions."""
+        self._recorded = recorded
+        stored = (step for step in steps if step.role in STATEFUL and step.topic in recorded)
+        self._feeds_state = {each for step in stored for each in step.upstream()}
         self.graph = Graph(declared.app)
         self.graph.global_topics = declared.global_topics
         self._planned: dict[Step, Step] = {}
@@ -79,9 +97,11 @@ class _Planner:
 
     def _keyed(self, step: Step, source: Step, name: str) -> Step:
         """Return the step from which the stateful `step` should read `source`. That is `source` itself, or a
-        new repartitioning step if the stream was rekeyed.
+        new repartitioning step if equal keys may be in different partitions.
         """
-        if all(each.role is not Role.REKEY for each in source.upstream(within_task=True)):
+        topic = internal_topic(self.graph.app, name, "keyed")
+        is_rekeyed = any(each.role is Role.REKEY for each in source.upstream(within_task=True))
+        if not (is_rekeyed or self._gathers_keys(step, source, topic)):
             return source
         aggregation = step.config if isinstance(step.config, Aggregation) else None
         sender = self.graph.stateless(
@@ -91,10 +111,31 @@ class _Planner:
             Repartition(step in self._needs_time, aggregation),
             role=Role.SEND,
             name=name,
-            topic=internal_topic(self.graph.app, name, "keyed"),
+            topic=topic,
         )
         receiver = replace(sender, role=Role.RECEIVE, action="read", inputs=(sender,), operator=Receiver)
         return self.graph.add(receiver)
+
+    def _gathers_keys(self, step: Step, source: Step, topic: str) -> bool:
+        """Return whether an aggregation repartitions the keys that it reads, so that it is right whichever
+        partitioners their producers use. `engine/key_checks.py` guards the steps that do not.
+        """
+        # Without `merge`, a fold may depend on an order that two partitions do not have.
+        if not (isinstance(step.config, Aggregation) and step.config.reducer.can_merge):
+            return False
+        if step in self._feeds_state:  # Stored keys stay where they are, however the program has changed.
+            return topic in self._recorded
+        if step in self._looked_up:  # Its keys must stay beside those of the stream that joins it.
+            return False
+        has_format = source.value.encode is not encode_by_type and source.value.serializer is None
+        can_send = self._combines(step) or has_format or source.role is Role.SOURCE
+        return can_send and self._is_placed_by_others(source)
+
+    def _is_placed_by_others(self, step: Step) -> bool:
+        if step.role is Role.SOURCE:
+            return step.topic in self._spread
+        passes_keys = step.role in (Role.STATELESS, Role.MERGE, Role.ORDER)
+        return passes_keys and any(map(self._is_placed_by_others, step.inputs))
 
     def _combines(self, step: Step) -> bool:
         """Return whether an aggregation's input can be pre-aggregated before it is repartitioned.
