@@ -1,0 +1,25 @@
+"""An application as a user of 0.8.0 wrote it, which that release and today's code both run until SIGTERM."""
+
+import sys
+
+from streamkeep.streams import App, count, total, tumbling
+
+app = App("shop", idle_after=None)
+
+clicks = app.stream("clicks", key=str, value=dict)
+clicks.count(name="clicks").to("click-counts")
+clicks.agg(name="tips", tips=total(lambda click: click["tip"])).to("tips")
+clicks.key_by(lambda click: click["user"]).count(name="users").to("user-counts")
+hours = clicks.window(tumbling("1h")).count(name="hours")
+hours.map(lambda window: window.value).to("hours")
+clicks.window(tumbling("1h")).count(name="rows").to_rows("hour-rows", key="page")
+clicks.join(app.table("titles", key=str, value=str), lambda _, title: [title]).to("titled")
+
+orders = app.table("orders", key=str, value=dict)
+orders.group_by(lambda order: order["city"]).agg(name="cities", n=count()).to("cities")
+orders.group_by(lambda order: order["city"], nulls="group").agg(name="places", n=count()).to("places")
+customers = app.table("customers", key=str, value=str)
+orders.join(customers, lambda _, name: [name], on=lambda order: order["customer"]).to("named")
+
+if __name__ == "__main__":
+    app.run(sys.argv[1])
