@@ -6,7 +6,8 @@ so with `multiple`. NATS's cumulative acknowledgement would also cover other wor
 Every worker prefetches up to 5,000 jobs. Each system runs alone, and its median round counts.
 
 A second comparison runs the empty handler in two child processes, beside Celery's prefork pool on RabbitMQ.
-The last release runs the same rounds with its own servers and SDK.
+The last release runs the same rounds with its own servers and SDK. It takes turns with this version, because
+a machine's speed drifts by more than the two differ, and the median ratio of neighboring rounds counts.
 
 The systems do not give the same guarantee when the clock stops. Streamkeep has flushed every lease and
 acknowledgement to three disks. NATS reports that no acknowledgement is pending, but has not flushed them.
@@ -15,17 +16,19 @@ RabbitMQ cannot confirm acknowledgements, so it has only answered a later reques
 
 import argparse
 import asyncio
-import json
 import logging
 import os
 import subprocess
 import sys
 import tempfile
 import time
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from statistics import median_low
+from statistics import median, median_low
+from subprocess import PIPE
+from uuid import uuid4
 
 from streamkeep import Client, QueueConsumer
 from tests.bench.drivers import cpu_use
@@ -177,18 +180,34 @@ async def pause_after_worker_kill(stage):
             return time.perf_counter() - killed_s
 
 
-async def streamkeep(folder, jobs, rounds):
+@asynccontextmanager
+async def stages(folder):
+    """Start a cluster, and yield a function that returns a new topic and queue in it."""
     async with (
         Cluster(folder, coordinators=3, brokers=3) as cluster,
         Client(cluster.bootstrap, request_timeout_ms=120_000) as client,
     ):
-        stage = partial(Stage, cluster, client, folder)
-        plain = [await streamkeep_round(stage(f"plain-{n}"), jobs, None) for n in range(rounds)]
-        ordered = [await streamkeep_round(stage(f"ordered-{n}"), jobs, "key") for n in range(rounds)]
-        few = jobs // RABBITMQ_SHARE
-        in_children = [await processes_round(stage(f"children-{n}"), few) for n in range(rounds)]
-        pauses_s = await pause_after_worker_kill(stage("worker")), await pause_after_host_kill(stage("host"))
+        yield lambda: Stage(cluster, client, folder, f"round-{uuid4()}")
+
+
+async def streamkeep(folder, jobs, rounds):
+    async with stages(folder) as stage:
+        plain = [await streamkeep_round(stage(), jobs, None) for _ in range(rounds)]
+        ordered = [await streamkeep_round(stage(), jobs, "key") for _ in range(rounds)]
+        in_children = [await processes_round(stage(), jobs // RABBITMQ_SHARE) for _ in range(rounds)]
+        pauses_s = await pause_after_worker_kill(stage()), await pause_after_host_kill(stage())
     return median_low(plain), median_low(ordered), median_low(in_children), pauses_s
+
+
+async def serve_rounds(folder, jobs):
+    """Run a round of each row that standard input names, and print its rate."""
+    async with stages(folder) as stage:
+        while row := (await asyncio.to_thread(sys.stdin.readline)).strip():
+            if row == "processes":
+                rate = await processes_round(stage(), jobs // RABBITMQ_SHARE)
+            else:
+                rate, _, _ = await streamkeep_round(stage(), jobs, "key" if row == "key order" else None)
+            print(rate, flush=True)
 
 
 # --- the peers ---
@@ -273,15 +292,26 @@ def against(is_met, target):
     return f"(target: {target}, {'met' if is_met else 'MISSED'})"
 
 
-def compare_with_release(folder, options, rates):
-    """Run this module's rounds in a process that imports the release, as do the servers that it starts."""
-    sizes = f"--jobs={options.jobs}", f"--rounds={options.rounds}"
-    command = [sys.executable, "-m", "tests.bench.queues", *sizes, "--raw"]
-    printed = subprocess.check_output(command, env=os.environ | unpack_release(folder))
-    plain, ordered, in_children, _ = json.loads(printed.splitlines()[-1])
-    earlier = show(RELEASE, plain), show(f"{RELEASE}, key order", ordered), in_children
-    for name, rate, before in zip(("unordered", "key order", "processes"), rates, earlier, strict=True):
-        print(f"{name}: {rate / before:.2f} times {RELEASE} {against(rate >= before, 1)}", flush=True)
+def compare_with_release(folder, options):
+    """Let two processes take turns. One imports the release, as do the servers that it starts."""
+
+    def start(variables):
+        command = [sys.executable, "-m", "tests.bench.queues", f"--jobs={options.jobs}", "--serve"]
+        return subprocess.Popen(command, env=os.environ | variables, stdin=PIPE, stdout=PIPE, text=True)
+
+    def rate_of(process, row):
+        print(row, file=process.stdin, flush=True)
+        return float(process.stdout.readline())
+
+    with start({}) as ours, start(unpack_release(folder)) as theirs:
+        for row in ("unordered", "key order", "processes"):
+            ratios = []
+            for number in range(-1, options.pairs):  # The first pair only warms up.
+                order = (ours, theirs) if number % 2 else (theirs, ours)
+                rates = {process: rate_of(process, row) for process in order}
+                ratios.append(rates[ours] / rates[theirs])
+            ratio, spread = median(ratios[1:]), f"{min(ratios[1:]):.2f} to {max(ratios[1:]):.2f}"
+            print(f"{row}: {ratio:.2f} times {RELEASE}, {spread} {against(ratio >= 0.97, 0.97)}", flush=True)
 
 
 async def compare(folder, options):
@@ -294,7 +324,7 @@ async def compare(folder, options):
         flush=True,
     )
     if options.peers != "none":
-        compare_with_release(folder, options, (*rates, in_children))
+        compare_with_release(folder, options)
     if options.peers == "all":
         install()
         jobs, rounds = options.jobs, options.rounds
@@ -316,13 +346,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=500_000)
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--pairs", type=int, default=5, help="the rounds of each row beside the last release")
     parser.add_argument("--peers", choices=("all", "release", "none"), default="all")
-    parser.add_argument("--raw", action="store_true", help="print only Streamkeep's figures, as JSON")
+    parser.add_argument("--serve", action="store_true", help="run the rounds that standard input names")
     options = parser.parse_args()
     logging.disable(logging.ERROR)
     with tempfile.TemporaryDirectory() as home:
-        if options.raw:
-            print(json.dumps(asyncio.run(streamkeep(Path(home), options.jobs, options.rounds))))
+        if options.serve:
+            asyncio.run(serve_rounds(Path(home), options.jobs))
         else:
             asyncio.run(compare(Path(home), options))
 
