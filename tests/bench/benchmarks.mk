@@ -47,12 +47,12 @@ bench-tier: setup ## Tiered storage on MinIO: reading, producing, a replaced bro
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
 
-# ROWS is queues, members or both.
-bench-idle: setup ## What idle queues and group members cost a broker, beside the last release (ROWS, PEERS=none)
+# ROWS is any of queues, members and readers, which takes six minutes.
+bench-idle: setup ## What idle queues, group members and stopped readers cost a broker, beside the last release (ROWS, PEERS=none)
 	$(BIN)/python -m tests.bench.idle $(if $(ROWS),--rows $(ROWS)) $(if $(PEERS),--peers $(PEERS))
 
-bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PEERS=release or none)
-	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PAIRS, PEERS=release or none)
+	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PAIRS),--pairs $(PAIRS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-celery: setup ## A Celery worker on Streamkeep, Redis and RabbitMQ; needs micromamba (TASKS, ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.celery_brokers $(if $(TASKS),--tasks $(TASKS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
