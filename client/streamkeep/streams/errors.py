@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from streamkeep_common.errors import StreamkeepError
+
+
+class Refusal(NamedTuple):
+    """One reason why a program must not run, what to do about it, and the `FILE:LINE` that it concerns."""
+
+    problem: str
+    advice: str
+    line: str = ""
+
+    @property
+    def located(self) -> str:
+        return f"{self.line}: {self.problem}" if self.line else self.problem
 
 
 class TopologyError(StreamkeepError):
     """Raised when an application's steps are incompatible with each other, with its topics, or with the state
-    that earlier runs stored.
+    that earlier runs stored. At a start, it lists all reasons, each with the program's file and line.
     """
 
     advice = "Nothing was changed."
+    refusals: tuple[Refusal, ...] = ()
 
 
 class ProcessingError(StreamkeepError):

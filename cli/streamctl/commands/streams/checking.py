@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError
+from streamctl.escaping import escape_text
 from streamkeep.streams import App, TopologyError
 from streamkeep.streams.runtime.deployment_plan import Plan, check_deployment, check_members
 from streamkeep.streams.runtime.registry import Registry
@@ -15,7 +16,10 @@ if TYPE_CHECKING:
 
 async def check_program(cluster: Cluster, app: App, *, after_stop: bool) -> Plan:
     """Return what deploying the program would do, or raise its refusal."""
-    planned = await check_deployment(cluster.client, app._graph, app._options)
+    try:
+        planned = await check_deployment(cluster.client, app._graph, app._options)
+    except TopologyError as error:  # Unlike other errors, it has a line for each refusal.
+        raise CommandError(escape_text(str(error))) from error
     if not after_stop:
         try:
             await check_members(

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from streamctl.errors import CommandError
+from streamctl.escaping import escape_text
 from streamctl.ui.interrupts import heeded_signals
 from streamctl.ui.output import is_colourful, note
 from streamctl.ui.progress import status_line
@@ -18,7 +19,7 @@ from streamctl.ui.sdk_log import showing_sdk_warnings
 from streamkeep._program.stop_signals import handling_signals
 from streamkeep.errors import StoppedError
 from streamkeep.security import ClientSecurity
-from streamkeep.streams import App, Metrics, NotReadyError, ProcessingError
+from streamkeep.streams import App, Metrics, NotReadyError, ProcessingError, TopologyError
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_local.extras import install_command
 
@@ -56,6 +57,8 @@ class Job:
         except ProcessingError as error:
             note("".join(traceback.format_exception(error.__cause__)).rstrip())
             raise
+        except TopologyError as error:  # Unlike other errors, it has a line for each refusal.
+            raise CommandError(escape_text(str(error))) from error
 
 
 def is_ready(app: App) -> bool:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
 from streamkeep.streams.codecs import Codec
+from streamkeep.streams.refusals import program_line
 
 
 class Role(Enum):
@@ -91,6 +92,8 @@ class Step:
     `plan` sets this before it decides anything, so it is False while the program declares its steps. Any
     other step is inherited if its inputs are, except for the repartition topics and buffers that `plan` adds.
     """
+    declared_at: str = field(default_factory=program_line)
+    """The program's file and line, for refusals. It must never enter a fingerprint, a digest or `About`."""
 
     @property
     def joins_tables(self) -> bool:

@@ -14,6 +14,7 @@ from streamkeep.streams.engine.reducers import FoldReducer
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.options import Options
+from streamkeep.streams.refusals import refusing_together
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
 from streamkeep.streams.runtime.fill_plan import plan_filling
@@ -120,15 +121,16 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
     named = list(filter(None, [*named, registry.topic, offsets_topic(graph.app), options.dead_letter_topic]))
     existing = await partition_counts(admin, named + recorded)
     looked_up = (topic for topic in graph.global_topics if topic not in graph.output_topics)
-    await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)
-    layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})
-    current = about(layout)
-    current.dead_letters = options.dead_letter_topic
-    if stored is None:
-        await _check_never_ran(admin, registry, graph)
-        plan = Plan(layout, stored, current, named, existing)
-    else:
-        plan = await _succeeding(client, Plan(layout, stored, current, named, existing), stored)
+    with refusing_together(()):
+        await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)
+        layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})
+        current = about(layout)
+        current.dead_letters = options.dead_letter_topic
+        if stored is None:
+            await _check_never_ran(admin, registry, graph)
+            plan = Plan(layout, stored, current, named, existing)
+        else:
+            plan = await _succeeding(client, Plan(layout, stored, current, named, existing), stored)
     plan = replace(plan, gaps=await _input_gaps(client, plan))
     return replace(plan, output_warnings=await _output_warnings(client, plan))
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 
 from streamkeep.streams.engine.key_checks import MOVED_ROWS
 from streamkeep.streams.engine.step import READING, STATEFUL, TIMED, Role, Step
 from streamkeep.streams.engine.task import TaskSpec
-from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.errors import Refusal
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.topology.graph import Graph
 
 
@@ -29,16 +30,14 @@ class Layout:
         """The partition count of each topic, including those still to be created."""
         self.partitions: dict[Step, int] = {}
         """The number of tasks that run each step."""
-        self._check_sources_exist()
+        refuse(self._missing_sources())
         default = max((existing[topic] for topic in self.external), default=1)
         self.copartitioned = _merge_overlapping(
             _read_by(step) for step in graph.steps if step.role in STATEFUL | READING
         )
         """Groups of input topics in which equal keys must have the same partition."""
-        for topics in self.copartitioned:
-            self._copartition(topics, default)
-        for step in graph.steps:
-            self._size(step)
+        refuse(each for topics in self.copartitioned for each in self._copartition(topics, default))
+        refuse(each for step in graph.steps for each in self._size(step))
         self.tied = _merge_overlapping(map(_read_by, graph.steps))
         """Groups of input topics that are read together: one task reads the same partition number of each."""
         self.tasks = [spec for topics in self.tied for spec in self._tasks(topics)]
@@ -64,53 +63,63 @@ class Layout:
             return list(step.inputs)
         return [each for each in self.graph.steps if each.role is Role.SINK and each.topic == step.topic]
 
-    def _check_sources_exist(self) -> None:
-        written = self.graph.output_topics
-        streams = {each.topic for each in self.graph.steps if each.role is Role.SOURCE and not each.is_table}
+    def _missing_sources(self) -> Iterator[Refusal]:
+        sources = {each.topic: each for each in self.graph.steps if each.role is Role.SOURCE}
         for topic in [*self.external, *self.graph.global_topics]:
-            if topic not in self.topic_partitions and topic not in written:
+            if topic not in self.topic_partitions and topic not in self.graph.output_topics:
                 # With the default policy, retention would delete a table's unchanged rows.
-                settings = "" if topic in streams else " --set cleanup_policy=compact"
-                raise TopologyError(
+                is_stream = topic in sources and not sources[topic].is_table
+                settings = "" if is_stream else " --set cleanup_policy=compact"
+                yield Refusal(
                     f"application '{self.graph.app}' reads topic '{topic}', which does not exist",
-                    advice=f"Create it: streamctl topic create {topic}{settings}",
+                    f"Create it: streamctl topic create {topic}{settings}",
+                    sources[topic].declared_at if topic in sources else "",
                 )
 
-    def _copartition(self, topics: list[str], default: int) -> None:
+    def _copartition(self, topics: list[str], default: int) -> Iterator[Refusal]:
         known = {topic: self.topic_partitions[topic] for topic in topics if topic in self.topic_partitions}
         count = max(known.values(), default=default)
-        if len(set(known.values())) > 1:
-            counts = ", ".join(f"'{topic}' has {each}" for topic, each in known.items())
-            smallest = min(known, key=known.__getitem__)
-            keyed = {step.topic for step in self.graph.steps if step.role is Role.RECEIVE}
-            if len({each for topic, each in known.items() if topic not in keyed}) <= 1:
-                raise TopologyError(
-                    f"a repartition topic needs the same number of partitions as what it joins, but {counts}",
-                    advice=f"{self._table_advice(topics)}Drop the state and start over: "
-                    f"streamctl streams reset {self.graph.app}",
-                )
-            raise TopologyError(
+        self.topic_partitions |= dict.fromkeys(topics, count)
+        if len(set(known.values())) <= 1:
+            return
+        counts = ", ".join(f"'{topic}' has {each}" for topic, each in known.items())
+        smallest = min(known, key=known.__getitem__)
+        keyed = {step.topic for step in self.graph.steps if step.role is Role.RECEIVE}
+        stateful = (each for each in self.graph.steps if each.role in STATEFUL)
+        join = next(each for each in stateful if smallest in _read_by(each) and len(_read_by(each)) > 1)
+        if len({each for topic, each in known.items() if topic not in keyed}) <= 1:
+            yield Refusal(
+                f"a repartition topic needs the same number of partitions as what it joins, but {counts}",
+                self._reset_advice(topics),
+                join.declared_at,
+            )
+        else:
+            yield Refusal(
                 f"topics that are joined need the same number of partitions, but {counts}",
-                advice="Put a key_by before the join, read the table with "
+                "Put a key_by before the join, read the table with "
                 f"everywhere=True (a full copy in every process), or, while '{smallest}' is still empty: "
                 f"streamctl topic add-partitions {smallest} {count}\n{self._table_advice(topics)}".rstrip(),
+                join.declared_at,
             )
-        self.topic_partitions |= dict.fromkeys(topics, count)
+
+    def _reset_advice(self, topics: Container[str]) -> str:
+        reset = f"Drop the state and start over: streamctl streams reset {self.graph.app}"
+        return self._table_advice(topics) + reset
 
     def _table_advice(self, topics: Container[str]) -> str:
         tables = (each for each in self.graph.steps if each.role is Role.SOURCE and each.is_table)
         return f"{MOVED_ROWS} " if any(each.topic in topics for each in tables) else ""
 
-    def _size(self, step: Step) -> None:
+    def _size(self, step: Step) -> Iterator[Refusal]:
         count = self.partitions[step] = max(self.topic_partitions[topic] for topic in _read_by(step))
         if step.topic:
             self.topic_partitions.setdefault(step.topic, count)
         if step.role in STATEFUL and self.topic_partitions[step.topic] != count:
-            raise TopologyError(
+            yield Refusal(
                 f"the state of step '{step.name}' has {self.topic_partitions[step.topic]} partitions, "
                 f"but its input now has {count}, so keys have moved",
-                advice=f"{self._table_advice(_read_by(step))}Drop the state and start over: "
-                f"streamctl streams reset {self.graph.app}",
+                self._reset_advice(_read_by(step)),
+                step.declared_at,
             )
 
     def _tasks(self, topics: list[str]) -> list[TaskSpec]:

@@ -14,14 +14,29 @@ from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.engine.windows.rollup import Rollup
-from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.errors import Refusal, TopologyError
 from streamkeep.streams.options import internal_topic
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.topology.graph import Graph
 
 ORDERED = ".ordered"
 """What follows a step's name in that of its ordering buffer."""
 
 _KEEPS_ORDER = frozenset({Role.STATELESS, Role.REKEY, Role.TABLE, Role.LOOKUP})
+_UNORDERED_TABLES = {
+    Role.FOREIGN_KEY: (
+        "the result of a foreign-key join",
+        "Join the stream with one table, then key_by the foreign key and join the other.",
+    ),
+    Role.GROUP: (
+        "the aggregate of a table",
+        'Write it with to("totals"), and join app.table("totals") with latest=True.',
+    ),
+    Role.TABLE_JOIN: (
+        "a table that is itself a join of aggregated tables",
+        "Join the stream with one of the tables, and the result with the other.",
+    ),
+}
 
 
 def plan(
@@ -45,6 +60,7 @@ def plan(
     planner = _Planner(declared, steps, spread, recorded)
     for step in steps:
         planner.add(step)
+    refuse(planner.refusals)
     return planner.graph
 
 
@@ -70,6 +86,7 @@ class _Planner:
         self._feeds_state = {each for step in stored for each in step.upstream()}
         self.graph = Graph(declared.app)
         self.graph.global_topics = declared.global_topics
+        self.refusals: list[Refusal] = []
         self._planned: dict[Step, Step] = {}
         self._needs_time = {each for step in steps if step.uses_time for each in step.upstream()}
         self._has_late_output = {step.inputs[0] for step in steps if step.role is Role.LATE}
@@ -112,6 +129,7 @@ class _Planner:
             role=Role.SEND,
             name=name,
             topic=topic,
+            declared_at=step.declared_at,
         )
         receiver = replace(sender, role=Role.RECEIVE, action="read", inputs=(sender,), operator=Receiver)
         return self.graph.add(receiver)
@@ -169,24 +187,13 @@ class _Planner:
         is_read = all(each.is_table for each in feeding)
         if is_read and feeding.isdisjoint(stream.upstream(within_task=True)):
             return stream
-        if underlying_table(table).role is Role.FOREIGN_KEY:
-            raise TopologyError(
-                f"step '{step.name}' joins a stream with the result of a foreign-key join; that table's "
-                "updates are not in time order",
-                advice="Join the stream with one table, then key_by the foreign key and join the other.",
+        role = underlying_table(table).role
+        if role in _UNORDERED_TABLES and not (is_read and role is Role.TABLE_JOIN):
+            kind, advice = _UNORDERED_TABLES[role]
+            problem = (
+                f"step '{step.name}' joins a stream with {kind}; that table's updates are not in time order"
             )
-        if underlying_table(table).role is Role.GROUP:
-            raise TopologyError(
-                f"step '{step.name}' joins a stream with the aggregate of a table; that table's updates are "
-                "not in time order",
-                advice='Write it with to("totals"), and join app.table("totals") with latest=True.',
-            )
-        if not is_read and underlying_table(table).role is Role.TABLE_JOIN:
-            raise TopologyError(
-                f"step '{step.name}' joins a stream with a table that is itself a join of aggregated "
-                "tables; that table's updates are not in time order",
-                advice="Join the stream with one of the tables, and the result with the other.",
-            )
+            self.refusals.append(Refusal(problem, advice, step.declared_at))
         return self._buffer(WaitForTable, f"{step.name}.waiting", stream, table)
 
     def _buffer(self, operator: type[InOrder], name: str, *inputs: Step) -> Step:
