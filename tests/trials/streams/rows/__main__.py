@@ -10,10 +10,7 @@ import random
 import subprocess
 import sys
 import tempfile
-import threading
-from collections import defaultdict
-from contextlib import ExitStack, contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import ExitStack
 from pathlib import Path
 
 import duckdb
@@ -22,6 +19,7 @@ from streamkeep.connect.testing import run_once
 from streamkeep.streams import App, View
 from streamkeep.testing import Cluster
 from tests.connectors.postgres_server import PostgresServer
+from tests.trials.streams.rows.readers import create_destination, difference, webhook
 from tests.trials.streams.rows.tables import Row, draw, read_back
 
 CHANGES_PER_TABLE = 40
@@ -32,33 +30,6 @@ select to_json(rows) from (
     select * from read_parquet(?, union_by_name = true)
     qualify row_number() over (partition by _key order by _offset desc) = 1 and not _deleted
 ) rows"""
-
-
-@contextmanager
-def webhook():
-    """Yield the URL of a receiver that applies what it gets, and its rows by topic and key."""
-    topics = defaultdict(dict)
-
-    class Receiver(BaseHTTPRequestHandler):
-        def do_POST(self):
-            change = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            rows, key = topics[change["topic"]], json.dumps(change["key"])
-            if change["deleted"]:
-                rows.pop(key, None)
-            else:
-                rows[key] = change["value"]
-            self.send_response(204)
-            self.end_headers()
-
-        def log_message(self, *_):
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
-        threading.Thread(target=server.serve_forever).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}", topics
-        finally:
-            server.shutdown()
 
 
 class Trial:
@@ -75,10 +46,7 @@ class Trial:
         self.url, self.received = stack.enter_context(webhook())
         self.db.sql(*(table.definition for table in self.tables))
         for each in self.results:
-            self.db.sql(
-                f"create table {each.name} as {each.query} with no data",
-                f"alter table {each.name} add unique nulls not distinct ({', '.join(each.key)})",
-            )
+            create_destination(self.connection, each)
 
     def change(self):
         for table in self.tables:
@@ -116,7 +84,7 @@ class Trial:
     def compare(self, *, with_streamctl):
         """Return the number of rows that each reader has."""
         for each in self.results:
-            self._require(each, "the sql sink", f"table {each.name}")
+            self._require(each, "the sql sink")
             with View(self.bootstrap, each.name, key=each.key_type, value=dict) as view:
                 viewed = dict(view.items())
                 assert all(view[key] == row for key, row in viewed.items()), each.name
@@ -130,8 +98,7 @@ class Trial:
             if with_streamctl:
                 readers["streamctl sql"] = self._queried(each.name)
             for reader, rows in readers.items():
-                query = f"select * from jsonb_populate_recordset(null::{each.name}, %(rows)s::jsonb)"
-                self._require(each, reader, query, {"rows": json.dumps(rows)})
+                self._require(each, reader, rows)
         return sum(self.db.value(f"select count(*) from {each.name}") for each in self.results)
 
     def _queried(self, topic):
@@ -140,12 +107,9 @@ class Trial:
         assert done.returncode == 0, done.stderr.decode()
         return [json.loads(line, parse_float=str) for line in done.stdout.splitlines()]
 
-    def _require(self, result, reader, query, parameters=None):
-        missing, extra = (
-            self.connection.execute(f"({left}) except all ({right})", parameters).fetchall()
-            for left, right in ((result.query, query), (query, result.query))
-        )
-        assert not (missing or extra), f"{result.name}: {reader} lacks {missing}, and wrongly has {extra}"
+    def _require(self, result, reader, rows=None):
+        found = difference(self.connection, result, rows)
+        assert not found, f"{result.name}: {reader} {found}"
 
     def joined_rows(self):
         return sum(self.db.value(f"select count(*) from {it.name}") for it in self.results if it.joined)
