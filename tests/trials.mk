@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
-	streams-differential streams-foreign-keys newest-python floors use-cases \
+	streams-defaults streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
 
@@ -127,6 +127,10 @@ streams-soak: setup ## Random Streams topologies through deployments and kills, 
 streams-rows: setup ## Totals and rankings from PostgreSQL to each kind of sink, compared with its own; needs micromamba (SEED, ROUNDS)
 	tests/connectors/servers.sh postgresql
 	$(BIN)/python -m tests.trials.streams.rows $(or $(SEED),1) $(or $(ROUNDS),5)
+
+streams-defaults: setup ## Random programs without any option equal PostgreSQL, or are refused; needs micromamba (FROM, SEEDS)
+	tests/connectors/servers.sh postgresql
+	$(BIN)/python -m tests.trials.streams.defaults $(or $(FROM),0) $(or $(SEEDS),300)
 
 streams-differential: setup ## Generated topologies against Kafka Streams' TopologyTestDriver (CASES, FROM)
 	$(BIN)/python -m tests.ecosystem.streams $(or $(CASES),1000) $(or $(FROM),0)

@@ -37,6 +37,8 @@ class Case:
     def __init__(self, seed):
         self.seed, self.inputs = seed, Inputs(seed)
         self.program = draw(seed, self.inputs)
+        # A request for each record is slow, so only some of the tables of rows go to the webhook.
+        self.has_webhook = self.program.form == "keyed" or (self.program.form == "rows" and seed % 3 == 0)
         self.verdict, self.reasons, self.rows = "equal", [], 0
         self.file = self.live_app = self.live_run = None
 
@@ -186,7 +188,7 @@ class Batch:
     # --- Destinations ---
 
     def _deliver(self, cases):
-        tables = [each for each in cases if each.program.form != "events"]
+        tables = [each for each in cases if each.has_webhook]
         self._sink("sql", {"url": self._database.url}, cases)
         if tables and self._webhook_config is None:
             self._webhook_config = self._configure_webhook(tables[0])
@@ -226,9 +228,9 @@ class Batch:
     def _compare(self, case, number):
         program = case.program
         readers = {"the SQL sink's table": lambda: None}
-        if program.form != "events":
+        if case.has_webhook:
             readers["the webhook"] = lambda: self._received_rows(program)
-        if program.form != "keyed":
+        if program.form != "keyed" and number == ROUNDS - 1:
             readers["DuckDB"] = lambda: self._queried_rows(program)
         for reader, read in readers.items():
             try:

@@ -16,6 +16,8 @@ def webhook():
     topics = defaultdict(dict)
 
     class Receiver(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
         def do_POST(self):
             change = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             if "deleted" not in change:
