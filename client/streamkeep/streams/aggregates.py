@@ -18,6 +18,7 @@ from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
 from streamkeep._program.user_values import whole_number
+from streamkeep.datatypes.intervals import Interval
 from streamkeep.streams import distinct
 from streamkeep_local.extras import install_command
 
@@ -200,7 +201,7 @@ def _sum(values: Sequence[Any]) -> Any:
         with suppress(TypeError):
             if type(found := sum(values)) is not Decimal:
                 return found
-    return reduce(_add, values, timedelta() if type(values[0]) is timedelta else 0)
+    return reduce(_add, values, timedelta() if type(values[0]) in (timedelta, Interval) else 0)
 
 
 def _add(one: Any, other: Any) -> Any:

@@ -118,10 +118,11 @@ class App:
     ) -> Stream[Any, Any]:
         """Return a stream of the records of a topic.
 
-        `key` and `value` are each `bytes`, `str`, a `Serializer`, or a type to decode JSON into. Tombstones
-        are skipped unless the value type includes None. `time` is a function that extracts the event time
-        from a value, as milliseconds, a datetime or ISO 8601 text. Without it, the record's timestamp is the
-        event time.
+        `key` and `value` are each `bytes`, `str`, a `Serializer`, or a type to decode JSON into. The fields
+        of a `dict` have the types that the record publishes, such as `Decimal` or `datetime`. Tombstones are
+        skipped unless the value type includes None. `time` is a function that extracts the event time from a
+        value, as milliseconds, a datetime or ISO 8601 text. Without it, the record's timestamp is the event
+        time.
         """
         return Stream(self._graph, self._graph.add(self._source(topic, key, value, time)))
 
@@ -150,7 +151,9 @@ class App:
             self._graph.global_topics[topic] = (
                 source.key if known.type == source.key.type else key_codec(bytes)
             )
-            return Table(self._graph, source, stored_in(topic, source.value.read), (topic,), everywhere=True)
+            typed, as_written = source.value.row_reader(), source.value.row_reader(uses_types=False)
+            read = stored_in(topic, lambda data: as_written(data) if self._graph.inherited else typed(data))
+            return Table(self._graph, source, read, (topic,), everywhere=True)
         if source.key.allows_none and source.key.name != "bytes":  # As in a table of groups.
             source = self._sources[topic] = replace(source, key=with_null_key(source.key))
         inputs = (self._graph.add(source),)
@@ -164,7 +167,7 @@ class App:
             value=source.value,
             version=version_text(version),
         )
-        return Table(self._graph, step, stored_in(step.topic, source.value.read), (step.topic,))
+        return Table(self._graph, step, stored_in(step.topic, source.value.row_reader()), (step.topic,))
 
     def run(
         self,
@@ -277,4 +280,4 @@ class App:
         try:
             yield
         finally:
-            self._graph.queries = None
+            self._graph.queries, self._graph.inherited = None, set()

@@ -21,6 +21,7 @@ from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
 from streamkeep.streams.keys import KeyDefaults, KeyVariants, canonical_json, encode_sorted
+from streamkeep.streams.published_types import encode_with_types, is_untyped, reading_types
 from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
 
 T = TypeVar("T")
@@ -75,6 +76,15 @@ class Codec:
         return self.decode_json or self.decode
 
     @property
+    def is_untyped(self) -> bool:
+        """Whether the fields of values get the types that their records publish."""
+        return self.name == "json" and is_untyped(self.type)
+
+    def row_reader(self, *, uses_types: bool = True) -> Callable[[bytes], Any]:
+        """Return a function like `read`, for a topic's values that were stored with their published types."""
+        return reading_types(self.read, converts=uses_types and self.is_untyped)
+
+    @property
     def allows_none(self) -> bool:
         return type(None) in get_args(self.type)
 
@@ -98,7 +108,19 @@ def codec_of(given: Any) -> Codec:
 
 
 def source_codec(given: Any) -> Codec:
-    """Return the codec for a source topic's values, whose type or format is `given`."""
+    """Return the codec for a source topic's values, whose type or format is `given`. Its stored values keep
+    their published types.
+    """
+    codec = _input_codec(given)
+    if codec.name != "json":
+        return codec
+    encode_state = encode_with_types if codec.is_untyped else codec.encode_state
+    return replace(
+        codec, encode_state=encode_state, decode=reading_types(codec.decode, converts=codec.is_untyped)
+    )
+
+
+def _input_codec(given: Any) -> Codec:
     # A value that was decoded from a topic can be encoded again, so skip the round-trip check on state
     # writes, unless a model, an initializer or a default can give a field a value that JSON would change.
     codec = json_codec(Any) if given is Any else codec_of(given)
@@ -111,7 +133,7 @@ def source_codec(given: Any) -> Codec:
 
 def key_codec(given: Any) -> Codec:
     """Return a codec for the key type or format `given`. Equal keys are encoded as equal bytes."""
-    codec = source_codec(given)
+    codec = _input_codec(given)
     if codec.name == "bytes":
         return replace(codec, encode=bytes.__bytes__)  # Rejects other types, and is implemented in C.
     if codec.name == "str" or codec.encode is encode_by_type:

@@ -14,6 +14,7 @@ from enum import Enum
 from hashlib import blake2b
 from typing import Any
 
+from streamkeep.datatypes.intervals import as_length
 from streamkeep.streams.json_types import encode_json, without_numpy
 from streamkeep.streams.shapes import field_names, is_record
 
@@ -67,7 +68,7 @@ def size_of(members: bytes | None) -> int | None:
 
 
 def _canonical(value: Any) -> bytes:
-    value = without_numpy(value.value if isinstance(value, Enum) else value)
+    value = as_length(without_numpy(value.value if isinstance(value, Enum) else value))
     if isinstance(value, str):
         return b"s" + value.encode(errors="surrogatepass")
     if isinstance(value, int | float | Decimal) and not isinstance(value, bool):

@@ -25,6 +25,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from streamkeep.datatypes.branches import Branch, in_branch, without_branch
+from streamkeep.datatypes.intervals import Interval, read_interval
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.json_types import is_model, without_numpy
 from streamkeep.streams.process import Process
@@ -62,6 +63,7 @@ _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
     Decimal: (str, Decimal),
     Fraction: (str, Fraction),
     UUID: (str, UUID),
+    Interval: (str, lambda text: Interval(0, timedelta()) + read_interval(text)),
     date: (date.isoformat, date.fromisoformat),
     timedelta: (lambda value: str(value // _MICROSECOND), lambda text: int(text) * _MICROSECOND),
 }

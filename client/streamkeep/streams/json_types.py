@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_origin
 import msgspec
 
 from streamkeep.datatypes.branches import without_branch
+from streamkeep.datatypes.intervals import Interval
 
 if TYPE_CHECKING:
     from streamkeep.serializers.pydantic import PydanticSerializer
@@ -91,6 +92,8 @@ def _encode_other(value: Any) -> Any:
         return msgspec.Raw(model_serializer(model)._write(value))
     if isinstance(value, deque):
         return list(value)
+    if type(value) is Interval:
+        return str(value)
     if (plain := without_branch(without_numpy(value))) is not value:
         return plain
     raise TypeError(f"an object of type {type(value).__name__} cannot be written as JSON")

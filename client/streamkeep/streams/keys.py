@@ -23,6 +23,7 @@ import msgspec.inspect
 
 from streamkeep.datatypes.branches import without_branch
 from streamkeep.datatypes.defaults import class_defaults, with_defaults
+from streamkeep.datatypes.intervals import as_length
 from streamkeep.streams.json_types import JSON_ERRORS, is_model, without_numpy
 from streamkeep.streams.shapes import classes_in, field_names, fields_of, is_record
 
@@ -243,7 +244,7 @@ def _plain(value: Any) -> Any:
         return list(value)
     if type(value).__module__.startswith(_TEXT_MODULES):
         return str(value)
-    if (plain := without_branch(without_numpy(value))) is not value:
+    if (plain := as_length(without_branch(without_numpy(value)))) is not value:
         return plain
     raise TypeError(f"an object of type {type(value).__name__} cannot be part of a key")
 

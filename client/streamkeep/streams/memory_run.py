@@ -19,6 +19,7 @@ from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements
+from streamkeep.streams.published_types import with_types
 from streamkeep.streams.times import END_OF_TIME
 from streamkeep.streams.topology.key_forms import forms_without_records
 from streamkeep.streams.topology.layout import Layout
@@ -82,7 +83,8 @@ class MemoryRun(Queries):
         self.topics[write.topic].append(write)
         keys = write.keys or [None] * len(write.values)
         if (table := self._latest.get(write.topic)) is not None:
-            records = zip(keys, write.values, write.times or [0] * len(keys), strict=True)
+            values = map(with_types, write.values, write.headers or [()] * len(keys))
+            records = zip(keys, values, write.times or [0] * len(keys), strict=True)
             table.apply(write.partition or 0, self.layout.topic_partitions[write.topic], records)
         if (write.topic, 0) not in self._logs:
             return

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Any, NamedTuple, get_origin
-from uuid import UUID
 
 import msgspec
 
 from streamkeep.datatypes.declarations import TEXT, ColumnType
+from streamkeep.datatypes.python_values import scalar_type
 from streamkeep.datatypes.row_keys import key_values, plain_value, row_key
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json
@@ -23,16 +22,7 @@ from streamkeep.streams.windows import Window
 WINDOW_START, WINDOW_END = "window_start", "window_end"
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_WRITTEN_AS_STRINGS: Mapping[type, ColumnType] = {
-    str: TEXT,
-    Decimal: ColumnType("decimal"),
-    date: ColumnType("date"),
-    time: ColumnType("time"),
-    timedelta: ColumnType("duration"),
-    UUID: ColumnType("uuid"),
-    bytes: ColumnType("binary"),
-}
-_TIMESTAMP, _LOCAL_TIMESTAMP = ColumnType("timestamp"), ColumnType("local_timestamp")
+_OTHER_STRINGS: Mapping[type, ColumnType] = {str: TEXT, bytes: ColumnType("binary")}
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -107,10 +97,8 @@ def column_types(fields: Mapping[str, Any], inherited: Mapping[str, ColumnType])
     for name, value in fields.items():
         if name in inherited:
             types[name] = inherited[name]
-        elif isinstance(value, datetime):
-            types[name] = _LOCAL_TIMESTAMP if value.utcoffset() is None else _TIMESTAMP
-        elif type(value) in _WRITTEN_AS_STRINGS:
-            types[name] = _WRITTEN_AS_STRINGS[type(value)]
+        elif found := scalar_type(value) or _OTHER_STRINGS.get(type(value)):
+            types[name] = found
     return types
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from typing import TypeAlias
 
@@ -14,8 +14,8 @@ from streamkeep_common.settings.moments import parse_moment
 Duration: TypeAlias = str | timedelta
 """A timedelta, or whole numbers with the units ms, s, m, h, d and w: "500ms", "1h30m", "7d"."""
 
-Instant: TypeAlias = int | str | datetime
-"""Milliseconds since 1970, a datetime, or ISO 8601 text. A time without a zone is UTC."""
+Instant: TypeAlias = int | str | date
+"""Milliseconds since 1970, a datetime, a date, or ISO 8601 text. A time without a zone is UTC."""
 
 NO_TIME = -(2**62)
 """A time that is earlier than every record."""
@@ -58,6 +58,8 @@ def instant_ms(given: object) -> int:
     outside the range of record timestamps."""
     if isinstance(given, str):
         given = parse_moment(given)
+    if type(given) is date:
+        given = datetime(given.year, given.month, given.day, tzinfo=UTC)
     if isinstance(given, datetime):
         given = ((given if given.tzinfo else given.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
     if not isinstance(given, int) and (number := whole_number(given)) is not None:

@@ -47,7 +47,7 @@ class View(Handle, Mapping[K, V]):
         credentials: Credentials | None = None,
         timeout: Duration | None = None,
     ) -> None:
-        self._key, self._value = key_codec(key), codec_of(value)
+        self._key, self._read_value = key_codec(key), codec_of(value).row_reader()
         if self._key.name in ("str", "json"):  # A table of groups can have the key None.
             self._key = with_null_key(self._key)
         timeout_s = None if timeout is None else duration_ms(timeout, "timeout") / 1_000
@@ -65,7 +65,7 @@ class View(Handle, Mapping[K, V]):
         data = self._rows().get(self._key.encode(key))
         if data is None:
             raise KeyError(key)
-        value: V = self._value.read(data)
+        value: V = self._read_value(data)
         return value
 
     def __iter__(self) -> Iterator[K]:
@@ -87,7 +87,7 @@ class View(Handle, Mapping[K, V]):
         self._leave(self._copy.close)
 
     def _snapshot(self) -> dict[K, V]:
-        return {self._decode_key(key): self._value.read(data) for key, data in self._rows().copy().items()}
+        return {self._decode_key(key): self._read_value(data) for key, data in self._rows().copy().items()}
 
     def _decode_key(self, data: bytes) -> K:
         try:

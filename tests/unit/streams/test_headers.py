@@ -128,7 +128,9 @@ CHANGES = {
     "through records": lambda sales: (
         sales.records().filter(bool).map(lambda it: it.value | {"gross": it.key})
     ),
-    "new header": lambda sales: sales.map(dict).with_headers(lambda _: [TRACE, NET]).map(dict),
+    "new header": lambda sales: (
+        sales.map(lambda it: it | {"gross": "0"}).with_headers(lambda _: [TRACE, NET]).map(dict)
+    ),
 }
 
 

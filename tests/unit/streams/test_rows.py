@@ -95,8 +95,8 @@ def test_each_window_has_a_row_which_its_correction_replaces():
 def test_rows_publish_the_types_that_json_does_not_show():
     app = App("shop")
     orders = app.table("orders", key=int, value=dict)
-    days = orders.group_by(lambda order: (date.fromisoformat(order["day"]), "7"), key=tuple[date, str])
-    days.agg(n=count(), sum=total(lambda order: Decimal(order["price"]))).to_rows("days", key=("day", "zip"))
+    days = orders.group_by(lambda order: (order["day"], "7"), key=tuple[date, str])
+    days.agg(n=count(), sum=total(lambda order: order["price"])).to_rows("days", key=("day", "zip"))
     orders.map(lambda order: order | {"price": "free"}).to_rows("copy", key="id")
     with app.test() as test:
         types = {"streamkeep.types": "id=integer,day=date,price=decimal(9,2)"}

@@ -138,7 +138,7 @@ def test_aggregates_leave_out_missing_values_and_go_by_time():
     )
     with app.test() as test:
         test.send("in", "")
-        assert list(table.get("k").values()) == [1, 0, None, None, None, None, None, []]
+        assert list(table.get("k").values()) == [1, None, None, None, None, None, None, []]
         for text, at in (("2", 30), ("nan", 40), ("6", 10), ("1", 20)):
             test.send("in", text, at=at)
         assert list(table.get("k").values()) == [5, 9, 3, 1, 6, 6, 2, [6, 1]]

@@ -34,6 +34,7 @@ from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows
 from streamkeep.streams.errors import StateError, TopologyError
+from streamkeep.streams.published_types import with_types
 from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.times import LIKELY_SECONDS, NO_TIME, instant_ms
 from streamkeep.streams.warning_codes import WarningCode, warn
@@ -200,7 +201,7 @@ class Source(Input):
         self._dropped = {}
         origin = Origin(self.topic_partition, batch.offsets, batch.keys or [None] * len(batch), batch.values)
         keys = self._keys(batch, origin.keys)
-        values = self._convert(self.step.value.read, batch.values)
+        values = self._values(batch)
         if not (self.step.is_table or self.step.value.allows_none or all(batch.values)):
             self._dropped |= {index: None for index, data in enumerate(batch.values) if data is None}
         times, timestamps = list(batch.timestamps_ms), None
@@ -213,6 +214,13 @@ class Source(Input):
                 timestamps = batch.timestamps_ms
         headers = self._headers(batch)
         return Columns(keys, values, times, self._watermarks(times), headers, origin, timestamps=timestamps)
+
+    def _values(self, batch: ConsumedBatch) -> Sequence[Any]:
+        codec = self.step.value
+        if not (batch.headers and codec.is_untyped) or self.step.is_inherited:
+            return self._convert(codec.read, batch.values)
+        rows = [with_types(data, batch.headers.get(index, ())) for index, data in enumerate(batch.values)]
+        return self._convert(codec.row_reader(), rows)
 
     def _keys(self, batch: ConsumedBatch, written: Sequence[bytes | None]) -> Sequence[Any]:
         codec, headers = self.step.key, batch.headers

@@ -23,6 +23,7 @@ from streamkeep.streams.engine.state.store import Store
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.exact import UnstorableValueError
+from streamkeep.streams.published_types import with_types
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.records import FRAME_HEADER_BYTES
@@ -233,11 +234,14 @@ class Operator:
 
     def raw_values(self, batch: Columns, side: int) -> list[bytes | None] | None:
         """Return the values as their producers wrote them, if the input number `side` is a topic. Those bytes
-        are stored, so that a later version of the program can decode more fields.
+        are stored, with their published types, so that a later version of the program can decode more fields.
         """
         if self.step.inputs[side].role in (Role.SOURCE, Role.TABLE) and batch.origin is not None:
             rows = range(len(batch)) if batch.rows is None else batch.rows
-            return list(picker(rows)(batch.origin.values))
+            values = list(picker(rows)(batch.origin.values))
+            if batch.headers is not None and _keeps_types(self.step.inputs[side]):
+                return list(map(with_types, values, batch.headers))
+            return values
         return None
 
     def encode_rows(self, batch: Columns) -> list[Row]:
@@ -307,6 +311,12 @@ class StatefulOperator(Operator):
 
     def resume(self) -> None:
         """Rebuild in-memory structures after the store and the event time have been restored."""
+
+
+def _keeps_types(step: Step) -> bool:
+    """Return whether the values of a source or its table are stored with their published types."""
+    source = step if step.role is Role.SOURCE else step.inputs[0]
+    return source.value.name == "json" and not source.is_inherited
 
 
 def _unrun_errors(results: Sequence[Any], unrun: tuple[type, ...]) -> dict[int, Exception]:

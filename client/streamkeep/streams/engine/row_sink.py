@@ -18,8 +18,8 @@ from streamkeep.datatypes.declarations import (
 from streamkeep.datatypes.defaults import all_with_defaults
 from streamkeep.datatypes.row_keys import KEY_HEADER, TABLE_KEY_HEADER, key_header
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
-from streamkeep.streams.engine.decimal_types import with_decimal_types
 from streamkeep.streams.engine.stateless import Sink
+from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.placement import hashed_bytes
 from streamkeep.streams.rows import FlatRow, column_types
 from streamkeep_common.partitioning import positive_murmur2
@@ -37,7 +37,7 @@ class RowSink(Sink):
         headers = list(map(self._headers, rows, batch.keys, batch.headers or [()] * len(rows)))
         values = [row.value for row in rows]
         batch = replace(batch, values=[row.fields for row in rows], headers=headers)
-        batch = with_decimal_types(batch, values)  # For decimals within nested values.
+        batch = with_type_hints(batch, values)  # For types within nested values.
         batch = replace(batch, keys=[row.key for row in rows], values=values)
         for partition, indexes in group_indexes(map(self._partition, rows)).items():
             self.write_serialized(self.step.topic, batch.take(indexes), partition)

@@ -18,9 +18,9 @@ from streamkeep.streams.declared_outputs import DeclaredOutput
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
-from streamkeep.streams.engine.decimal_types import with_decimal_types
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.json_types import is_model
 from streamkeep_common.topics import check_topic_name
@@ -239,7 +239,7 @@ class Sink(Operator):
         encode, has_tombstones = self._output.encoder(batch.values, kinds), type(None) in kinds
         batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
         if self.step.value.name == "json":
-            batch = with_decimal_types(batch, values)
+            batch = with_type_hints(batch, values)
         self.write_serialized(topic, batch.with_values(values))
 
     def write_serialized(self, topic: str, batch: Columns, partition: int | None = None) -> None:

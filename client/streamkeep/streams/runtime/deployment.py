@@ -203,6 +203,7 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
         client, graph, plan.existing, as_written=current.keys_as_written
     )
     keep_formats(graph, current)
+    declared.inherited = set(current.inherited or ())
     current.key_forms = await find_key_forms(client, plan)
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
     client_id += _placement_suffix(graph, current)

@@ -18,6 +18,7 @@ from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.published_types import with_types
 from streamkeep.streams.rows import declared_key
 from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.stopping import Stopping
@@ -153,9 +154,10 @@ class TopicCopy:
 
     def _apply(self, batch: ConsumedBatch) -> None:
         if batch.keys is not None:
-            keys = list(batch.keys)
+            keys, values = list(batch.keys), list(batch.values)
             for index, headers in batch.headers.items():
+                values[index] = with_types(values[index], headers)
                 if (columns := key_columns(headers)) and (key := keys[index]) is not None:
                     keys[index] = declared_key(self._key, key, columns)
-            records = zip(keys, batch.values, batch.timestamps_ms, strict=True)
+            records = zip(keys, values, batch.timestamps_ms, strict=True)
             self._latest.apply(batch.topic_partition.partition, self._loader.partition_count, records)

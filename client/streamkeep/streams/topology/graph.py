@@ -25,6 +25,8 @@ class Graph:
         self.steps: list[Step] = []
         self.global_topics: dict[str, Codec] = {}
         """The topics of the tables with `everywhere=True`, and the codecs of their keys."""
+        self.inherited: set[str] = set()
+        """While the application runs, the topics of its planned steps that have `Step.is_inherited`."""
         self.queries: Queries | None = None
         """The object that answers queries of committed state.
 

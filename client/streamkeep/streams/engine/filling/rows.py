@@ -207,5 +207,5 @@ class TableRows:
         if isinstance(self.table, TableJoin):
             return self.table.result(stored)
         if step.role is Role.TABLE:
-            return step.value.read(stored)
+            return step.value.decode(stored)
         return (step.config.reducer if step.role is Role.AGGREGATE else step.config).result(stored)

@@ -20,6 +20,7 @@ import msgspec
 
 from streamkeep._program.user_functions import UNRUN, unrun_error
 from streamkeep.datatypes.branches import without_branch
+from streamkeep.datatypes.intervals import as_length
 from streamkeep.streams.json_types import without_numpy
 
 _PLAIN = frozenset({int, float, str, bool})
@@ -33,7 +34,7 @@ def known_value(value: Any) -> Any:
     if type(value) not in _PLAIN:
         if isinstance(value, UNRUN):
             raise unrun_error(value)
-        value = value.value if isinstance(value, Enum) else without_branch(without_numpy(value))
+        value = value.value if isinstance(value, Enum) else as_length(without_branch(without_numpy(value)))
     return value if value == value else None  # noqa: PLR0124 - NaN
 
 
