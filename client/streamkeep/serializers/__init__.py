@@ -137,19 +137,23 @@ class JsonSerializer:
     """Compact UTF-8 JSON with sorted object members, so that equal keys produce equal bytes.
 
     NaN and infinities are not valid JSON and cannot be written. They can be read, since other programs write
-    them.
+    them. A dict's keys must be strings, since any other would be read back as a string.
     """
 
     name = "json"
 
     def encode(self, value: Any) -> bytes:
         """Encode JSON. Raises TypeError for an unsupported type, and ValueError for NaN and cycles."""
+        encode, find_doubtful_key = _json_functions()
         try:
-            return _json_encode()(value).encode()
+            text = encode(value)
         except RecursionError:
             raise ValueError("the value is nested too deeply for JSON") from None
         except _NotJsonError as error:
             raise TypeError(_not_json(value, error.item)) from None
+        if find_doubtful_key(text):
+            _check_keys(value)
+        return text.encode()
 
     def decode(self, data: bytes) -> Any:
         """Decode JSON. Raises ValueError (json.JSONDecodeError or UnicodeDecodeError) if it is invalid."""
@@ -162,15 +166,33 @@ class JsonSerializer:
 
 
 @cache
-def _json_encode() -> Callable[[Any], str]:
-    """Return the JSON encoding function. It is created on first use, so that programs that do not use JSON
-    never import `json`.
+def _json_functions() -> tuple[Callable[[Any], str], Callable[[str], object]]:
+    """Return the function that encodes, and one that searches its text for a key that may have been no
+    string. They are created on first use, so that programs that do not use JSON never import `json`.
     """
+    import re
     from json import JSONEncoder
 
-    return JSONEncoder(
+    encoder = JSONEncoder(
         ensure_ascii=False, allow_nan=False, sort_keys=True, separators=(",", ":"), default=_whole_number
-    ).encode
+    )
+    # Strings cannot be sorted among other keys, so the first key of each object stands for all.
+    return encoder.encode, re.compile(r'\{"(?:-?[0-9][-+.e0-9]*|true|false|null)":').search
+
+
+def _check_keys(value: object) -> None:
+    """Raise TypeError for a key that is no string. The value has been encoded, so it has no cycle."""
+    pending = [value]
+    while pending:
+        if isinstance(each := pending.pop(), dict):
+            if not isinstance(key := next(iter(each), ""), str):
+                raise TypeError(
+                    f"the key {key!r} would be read as a string; convert the keys with str(), or use a "
+                    "PydanticSerializer, which restores their type"
+                )
+            pending += each.values()
+        elif isinstance(each, (list, tuple)):
+            pending += each
 
 
 def _whole_number(value: Any) -> int:

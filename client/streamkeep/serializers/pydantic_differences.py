@@ -23,6 +23,8 @@ def differences(sent: Any, read: Any, path: str, declared: Container[type]) -> I
     """Yield a message for each difference. `declared` has the classes that the model's fields name."""
     if _is_record(sent):
         yield from _of_records(sent, read, path, declared)
+    elif isinstance(sent, Iterator):
+        yield f"{path} is an iterator, whose items can be neither checked nor written twice; declare a list"
     elif _is_lookalike(sent, read):
         yield _changed(sent, read, path)
     elif isinstance(sent, Mapping) and isinstance(read, Mapping):
@@ -120,7 +122,7 @@ def _is_same(sent: Any, read: Any) -> bool:
     compare: object = type(sent).__eq__
     is_equal = sent == read
     if type(sent) is type(read) and (compare is object.__eq__ or not isinstance(is_equal, bool)):
-        return True  # The class cannot tell, as for an iterator or an array.
+        return True  # The class cannot tell, as for an array.
     return bool(is_equal) or (sent != sent and read != read)  # noqa: PLR0124 - NaN
 
 

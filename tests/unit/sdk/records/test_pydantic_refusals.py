@@ -1,5 +1,6 @@
 """A model that would be read back as something else is refused, and other models pay nothing for that."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -110,6 +111,9 @@ def holding(kind, value):
         (SecretBytes | None, b"hidden", "item is a secret"),
         (list[Secret[int]], [1], "could not be read back|is a secret"),
         (dict[str, Any], {"a": SecretStr("hidden")}, "is a secret"),
+        (Iterable[SecretStr], ["hidden"], "item is an iterator"),
+        (dict[str, Iterable[Payment]], {"a": [CARD]}, "is an iterator"),
+        (Iterable[int], [1], "is an iterator"),  # A second record would get no items.
         (Payment | Refund, Refund(cents=1), "is a Refund, but would be read as a Payment"),
         (list[Payment | Reversal], [Reversal(cents=1)], "is a Reversal"),
         (Payment, CARD, r"Payment lacks \(card\)"),
