@@ -1,7 +1,7 @@
 """Reads and writes the outbox, whose entries are committed with their tasks and deleted once they are sent.
 
-A sender claims entries for a short time, and renews the claim while it works. So two senders rarely send the
-same entry, and those of a sender that has died are soon free. No lock is held while the cluster is asked.
+A sender claims entries for some time, and renews the claim while it works. So two senders rarely send the
+same entry, and those of a sender that has died become free. No lock is held while the cluster is asked.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from streamkeep._topics.task_calls import Call
 from streamkeep_django.models import OutboxEntry, entries
 from streamkeep_django.times import storable
 
-CLAIM = timedelta(seconds=10)
+CLAIM = timedelta(seconds=75)
+"""A sender cannot renew while its process holds the GIL, or while SQLite is locked. A minute of that must
+repeat nothing, whereas a long claim only delays the few entries of a sender that is killed.
+"""
 ENTRIES_AT_A_TIME = 100
 MAX_BACKOFF_S = 60
 MAX_REFUSAL_CHARACTERS = 2_000

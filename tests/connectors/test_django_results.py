@@ -130,7 +130,7 @@ def test_the_outbox_runs_each_committed_task_once_whatever_happens_to_its_proces
     killed = {"status": -signal.SIGKILL}
     commit(
         "killed with a claim",
-        before="outbox.Claim.renew, outbox.CLAIM, sender.RENEW_S = die, outbox.CLAIM / 5, 0",
+        before="outbox.Claim.renew, outbox.CLAIM, sender.RENEW_S = die, outbox.timedelta(seconds=2), 0",
         after="signal.pause()",
         **killed,
     )

@@ -7,6 +7,7 @@ import pytest
 from django.conf import settings
 from django.contrib.auth.models import User
 from django.db import OperationalError, transaction
+from django.db.models import F
 from django.db.models.functions import Now
 from django.tasks import default_task_backend as backend
 from django.test import TestCase
@@ -16,7 +17,7 @@ from task_project.tasks import echo, refuse
 
 from streamkeep.blocking import Admin, Producer, Reject
 from streamkeep.testing import Cluster
-from streamkeep_django import outbox
+from streamkeep_django import outbox, sender
 from streamkeep_django.models import entries
 from streamkeep_django.results import store
 from streamkeep_django.worker import TaskHandler
@@ -59,6 +60,12 @@ class Outbox(TestCase):
         entries().update(available_at=Now())
         assert outbox.Claim(ids).entries
         first.release()
+        assert not outbox.available("default", "default")
+
+    def test_a_claim_outlasts_a_minute_in_which_its_sender_cannot_renew_it(self):
+        echo.enqueue()
+        outbox.Claim(outbox.available("default", "default"))
+        entries().update(available_at=F("available_at") - timedelta(seconds=60 + sender.RENEW_S))
         assert not outbox.available("default", "default")
 
     def test_refused_entries_block_no_other_and_are_sent_once_that_is_mended(self):
