@@ -46,12 +46,12 @@ def cluster():
 
 
 @contextmanager
-def stopping_worker(cluster, folder, topics, number):
+def stopping_worker(cluster, folder, topics, number, program=PROGRAM):
     """Yield a worker that has got the signal during one job of each topic."""
     with Producer(cluster.bootstrap) as producer:
         for topic in topics:
             producer.send(topic, b"job")
-    command = [sys.executable, "-c", PROGRAM, cluster.bootstrap, *topics]
+    command = [sys.executable, "-c", program, cluster.bootstrap, *topics]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as worker:
         try:
             for _ in topics:
@@ -81,3 +81,16 @@ def test_a_second_signal_cuts_the_jobs_off(cluster, tmp_path, number):
     with stopping_worker(cluster, tmp_path, [cluster.topic()], number) as worker:
         worker.send_signal(number)
         assert worker.wait(60) == -number
+
+
+@each_signal
+def test_a_signal_ends_a_program_that_restarts_its_worker(cluster, tmp_path, number):
+    topic, program = (
+        cluster.topic(),
+        PROGRAM.replace("await work(*topics)", "while True: await work(*topics)"),
+    )
+    with stopping_worker(cluster, tmp_path, [topic], number, program) as worker:
+        (tmp_path / topic).touch()
+        assert worker.wait(60) == -number
+    with Admin(cluster.bootstrap) as admin:
+        assert admin.describe_queue(topic).acknowledged == 1

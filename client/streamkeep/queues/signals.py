@@ -49,6 +49,12 @@ class _Deferral:
         for each in self.workers:
             each.stop()
 
+    def pass_signal_on(self) -> None:
+        """Let the signal have its usual effect, if one has come and that has not happened yet."""
+        number, self.number = self.number, None
+        if number is not None:
+            signal.raise_signal(number)
+
 
 _current: _Deferral | None = None
 
@@ -79,6 +85,8 @@ def _join(worker: Worker) -> _Deferral:
     loop = asyncio.get_running_loop()
     if _current is not None and _current.loop is not loop:  # That loop was abandoned during a run.
         _current.handlers.close()
+    elif _current is not None and _current.is_over.is_set():
+        _current.pass_signal_on()  # A program that restarts its worker would otherwise never end.
     if _current is None or _current.loop is not loop or _current.is_over.is_set():
         _current = _Deferral(loop)
     _current.workers.append(worker)
@@ -94,4 +102,4 @@ def _leave(deferral: _Deferral, worker: Worker) -> None:
     deferral.handlers.close()
     deferral.is_over.set()
     if deferral.number is not None:
-        deferral.loop.call_later(WIND_UP_S, signal.raise_signal, deferral.number)
+        deferral.loop.call_later(WIND_UP_S, deferral.pass_signal_on)
