@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import re
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from streamkeep.producer.exit_status import set_exit_status
 from tests.ci_plugin import register_recorder
 from tests.nightly import nightly_among
 from tests.suites import SUITES, has_tests_of
@@ -47,6 +49,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     register_recorder(config)
+    atexit.unregister(set_exit_status)  # Tests abandon failing producers on purpose.
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

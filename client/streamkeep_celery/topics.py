@@ -12,12 +12,12 @@ from typing import Any, TypeVar
 from kombu.exceptions import OperationalError
 
 from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
+from streamkeep.blocking.producer import close_quietly
 from streamkeep.errors import (
     AuthorizationFailedError,
     BufferFullError,
     DeliveryTimeoutError,
     NotEnoughReplicasError,
-    StreamkeepError,
     TopicExistsError,
     UnknownGroupError,
     UnknownTopicError,
@@ -51,8 +51,7 @@ class Topics:
     def close(self) -> None:
         for producer in (self._notices, self._producer):
             # Whoever sent a task has got its outcome, and the producer has logged any lost event.
-            with suppress(StreamkeepError):
-                producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
+            close_quietly(producer, timeout_ms=CLOSE_TIMEOUT_MS)
         self._admin.close()
 
     # --- writing ---

@@ -166,3 +166,23 @@ multiprocessing.get_context("fork").Process(target=work).start()
     topic, process = start(cluster, program)
     assert "Traceback" not in process.communicate(timeout=60)[1]
     assert [each.value for each in cluster.records(topic)] == [b"only"]
+
+
+def test_a_program_fails_if_its_unclosed_producer_has_lost_records(cluster):
+    # The topic refuses records without a key.
+    head = HEAD.replace('b"first")', 'b"first", key=b"k")').replace("    pause()\n", "")
+    seen = "producer = blocking.Producer(bootstrap); producer.start(); sent = producer.send(topic, b'v')\n"
+    harmless = {
+        "seen": seen + "with contextlib.suppress(Exception): sent.result()",
+        "seen later": seen + "del producer\nwith contextlib.suppress(Exception): sent.result()",
+    }
+    lossy = {
+        name: PROGRAMS[name] for name in ("blocking", "dropped with its client", "asyncio.run", "closed loop")
+    }
+    topic = cluster.topic(settings={"cleanup_policy": "compact"})
+    for name, program in (lossy | harmless | {"failing": seen + "raise KeyError"}).items():
+        late = "import atexit; atexit.register(print, 'ended', file=sys.stderr, flush=True)"
+        command = [sys.executable, "-c", f"import sys; {late}{head}{program}", cluster.bootstrap, topic]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == (0 if name in harmless else 1 if name == "failing" else 120), name
+        assert done.stderr.endswith("ended\n"), name

@@ -39,7 +39,6 @@ from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerAr
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
 from streamkeep.producer.transactions.offsets import TransactionJobs, input_of
 from streamkeep.producer.transactions.state import TransactionState
-from streamkeep.producer.unseen import is_failure
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition
@@ -74,7 +73,7 @@ class Producer(Handle, Generic[K, V]):
     The producer is thread-safe and preserves each thread's order. Call `start` and `close`, or use a `with`
     statement, which delivers the buffered records on exit (for at most a second after Ctrl-C). Ctrl-C
     interrupts any wait immediately; records that `send` has accepted are still delivered. A producer that is
-    still open when the program ends delivers them then, but can only log failures.
+    still open when the program ends delivers them then. If any fail, it ends with status 120.
     """
 
     @overload
@@ -173,7 +172,7 @@ class Producer(Handle, Generic[K, V]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         interrupted = isinstance(error, KeyboardInterrupt)
-        self._close(INTERRUPTED_MS if interrupted else None, raises=not is_failure(error))
+        self._close(INTERRUPTED_MS if interrupted else None, ongoing=error)
 
     def start(self) -> None:
         """Start the producer, like `streamkeep.Producer.start`. Raises ClosedError after `close`."""
@@ -191,16 +190,17 @@ class Producer(Handle, Generic[K, V]):
         undelivered by then, or when Ctrl-C interrupts the wait, fail with ClosedError. Concurrent calls all
         wait until the producer is closed, and the shortest timeout applies.
 
-        Then raises unseen failures as `flush` does, unless that would hide another exception, as in the
-        `finally` block of a program that is failing.
+        Then raises unseen failures as `flush` does.
         """
-        current = sys.exception()
-        self._close(timeout_ms, raises=current is self._handled_at_start or not is_failure(current))
+        self._close(timeout_ms, ongoing=self._ongoing())
 
-    def _close(self, timeout_ms: int | None, *, raises: bool) -> None:
-        self._leave(self._pump.close, timeout_ms=timeout_ms)
-        if raises and not self._is_out_of_reach:  # A parent's failures are not its child's.
-            self._on_loop._raise_unseen_now()
+    def _close(self, timeout_ms: int | None, *, ongoing: BaseException | None) -> None:
+        self._leave(self._pump.finish, timeout_ms=timeout_ms)
+        if not self._is_out_of_reach:  # A parent's failures are not its child's.
+            self._on_loop._raise_unseen_now(ongoing)
+
+    def _ongoing(self) -> BaseException | None:
+        return None if (current := sys.exception()) is self._handled_at_start else current
 
     def send(
         self,
@@ -413,10 +413,11 @@ class Producer(Handle, Generic[K, V]):
 
         Raises if records have failed whose errors no thread has got from their deliveries, or from an earlier
         `flush`. The error has the class of the first failure, and says how many records have failed, and why.
+        In an `except` or `finally` block, it becomes a note on that block's exception, which is raised again.
         """
         self._check_started()
         self._call(self._pump.flush, self._staging.mark())
-        self._on_loop._raise_unseen_now()
+        self._on_loop._raise_unseen_now(self._ongoing())
 
     def partitions_for(self, topic: str) -> int:
         """Return the number of partitions of a topic. Afterwards `send_nowait` can be used for that topic."""
@@ -544,7 +545,7 @@ class Producer(Handle, Generic[K, V]):
 def close_quietly(producer: Producer[Any, Any], *, timeout_ms: int | None = None) -> None:
     """Close a producer without raising its failures, like the asyncio producer's function of this name."""
     with suppress(StreamkeepError):
-        producer._close(timeout_ms, raises=True)
+        producer._close(timeout_ms, ongoing=None)
 
 
 def _row(record: ProducerRecord[bytes, bytes]) -> Row:

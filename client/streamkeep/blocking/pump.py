@@ -12,6 +12,7 @@ from functools import partial
 from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.consumer.member import Member
+from streamkeep.producer.exit_status import fail_at_exit
 from streamkeep.producer.producer import Producer
 from streamkeep.producer.retentions import Retentions
 from streamkeep.producer.started import note_closed, note_started
@@ -63,7 +64,7 @@ class LoopProducer(Producer[bytes, bytes]):
 
 class Pump:
     """Passes the records that threads add to `staging` on to the asyncio producer. It runs on the event loop
-    from `start` to `close`.
+    from `start` to `finish`.
     """
 
     def __init__(self, producer: LoopProducer, staging: Staging) -> None:
@@ -79,7 +80,7 @@ class Pump:
 
     async def start(self) -> None:
         """Start the asyncio producer and the task that passes queued records to it. Raises ClosedError after
-        `close`.
+        `finish`.
         """
         await self.producer.start()
         if self._working is None:
@@ -151,7 +152,15 @@ class Pump:
         if self._taken or not self.staging.is_empty:
             await self.staging.mark().wait_until_taken()
 
-    async def close(self, *, timeout_ms: int | None = None) -> None:
+    async def close(self) -> None:
+        """Close a producer that the program has left open, so that no call will raise its failures."""
+        try:
+            await self.finish()
+        finally:
+            if not self.producer._options.transactional_id:  # Only a commit promises anything.
+                fail_at_exit(self.producer._unseen.count)
+
+    async def finish(self, *, timeout_ms: int | None = None) -> None:
         """Pass the queued records to the asyncio producer, then close it. If this call is cancelled, the
         remaining records fail at once.
         """

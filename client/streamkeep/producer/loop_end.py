@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import cache
 from types import ModuleType
 
+from streamkeep.producer.exit_status import fail_at_exit
 from streamkeep.producer.sender import Sender
 from streamkeep.producer.unseen import count_of_records
 from streamkeep_common.client_log import get_logger
@@ -60,6 +61,7 @@ class _OpenSenders:
         # Otherwise this is the garbage collector, and nothing can be awaited.
         if self.loop.is_running() and self.process.is_current:
             await self._deliver(is_interrupted=isinstance(sys.exception(), KeyboardInterrupt))
+            self.report_losses()
             _by_loop.pop(self.loop, None)
 
     def end_with_program(self) -> None:
@@ -81,6 +83,9 @@ class _OpenSenders:
         if lost := sum(each.count_unsettled() for each in self._busy()):
             message = "%s may be lost: the event loop has ended, and their producer was not closed"
             _logger.warning(message, count_of_records(lost))
+            fail_at_exit(lambda: lost)
+        for each in list(self.senders):
+            fail_at_exit(each.unseen.count)
 
     def _busy(self) -> list[Sender]:
         return [each for each in list(self.senders) if each.count_unsettled()]

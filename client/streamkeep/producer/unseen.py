@@ -42,11 +42,34 @@ class UnseenFailures:
             tally.count += count
         return FailedRecords(tally, count, self._lock)
 
-    def take(self) -> StreamkeepError | None:
-        """Return one error for all unseen failures, if there are any, and forget them."""
+    def count(self) -> int:
         with self._lock:
-            tallies, self._tallies = self._tallies, {}
-            unseen = [(topic, each.count, each.error) for (topic, _), each in tallies.items() if each.count]
+            return sum(each.count for each in self._tallies.values())
+
+    def forget(self) -> None:
+        with self._lock:
+            self._tallies = {}
+
+    def raise_any(self, ongoing: BaseException | None) -> None:
+        """Raise one error for all unseen failures, if there are any. `ongoing` is being raised or handled.
+
+        A `finally` block must not lose its exception, and an `except` block must not go on as if its records
+        were stored. Raising `ongoing` again serves both. Whoever catches it may not read its note, so the
+        failures then stay unseen.
+        """
+        with self._lock:
+            if (error := self._summary()) is None:
+                return
+            if ongoing is None or not _is_failure(ongoing):
+                self.forget()
+                raise error
+        note = f"The producer has failed too, with {type(error).__name__}: {error.message}"
+        if note not in getattr(ongoing, "__notes__", ()):
+            ongoing.add_note(note)
+        raise ongoing
+
+    def _summary(self) -> StreamkeepError | None:
+        unseen = [(topic, it.count, it.error) for (topic, _), it in self._tallies.items() if it.count]
         if not unseen:
             return None
         causes = [
@@ -79,11 +102,11 @@ class FailedRecords:
             self._is_seen[first:end] = b"\1" * (end - first)
 
 
-def is_failure(error: BaseException | None) -> bool:
-    """Return whether a program that ends with this exception is known to have failed."""
+def _is_failure(error: BaseException) -> bool:
+    """Return whether a program or a generator that ends with this exception is known to have failed."""
     if isinstance(error, SystemExit):
         return error.code not in (None, 0)
-    return error is not None
+    return not isinstance(error, GeneratorExit)
 
 
 def count_of_records(count: int) -> str:

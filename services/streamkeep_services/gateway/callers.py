@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from functools import cached_property
 
-from streamkeep import Client, Producer, StreamkeepError
+from streamkeep import Client, Producer
+from streamkeep.producer.producer import close_quietly
 from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats, converter_for
@@ -36,8 +36,7 @@ class Caller:
 
     async def close(self) -> None:
         """Fail the publishes that are still waiting."""
-        with suppress(StreamkeepError):  # Each of those calls reports its own failure.
-            await self.producer.close(timeout_ms=0)
+        await close_quietly(self.producer, timeout_ms=0)  # Each of those calls reports its own failure.
 
     @cached_property
     def _converter(self) -> JsonConverter:

@@ -19,7 +19,7 @@ from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.offsets import confirmed_ends
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     OffsetOutOfRangeError,
@@ -336,7 +336,7 @@ class Store:
     async def _drop_producer(self) -> None:
         producer, self._producer = self._producer, None
         if producer is not None:
-            await producer.close(timeout_ms=0)
+            await close_quietly(producer, timeout_ms=0)  # Each write reports its own failure.
 
 
 @asynccontextmanager

@@ -31,14 +31,16 @@ def test_flush_and_the_end_of_the_block_each_raise_what_is_unseen(compacted):
     producer.close()
 
 
-def test_closing_hides_no_other_failure(compacted):
+@pytest.mark.parametrize("method", ["flush", "close"])
+def test_flushing_or_closing_hides_no_other_failure(compacted, method):
     bootstrap, topic = compacted
-    with pytest.raises(KeyError), Producer(bootstrap) as producer:
+    with pytest.raises(KeyError, match="1 record ") as raised, Producer(bootstrap) as producer:
         producer.send(topic, b"v")
         try:
             raise KeyError
         finally:
-            producer.close()
+            getattr(producer, method)()
+    assert len(raised.value.__notes__) == 1
 
 
 def test_a_flush_in_a_transaction_raises_but_an_abort_leaves_nothing_to_raise(compacted):

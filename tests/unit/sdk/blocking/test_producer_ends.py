@@ -74,7 +74,8 @@ def test_what_close_gives_up_fails() -> None:
         producer.start()
         producer.send(topic, b"v").result()
         cluster.kill_broker(1)
-        deliveries = [producer.send(topic, bytes(1_000)) for _ in range(33)]
+        # The first call fills the buffer, so the last record is wholly outside it.
+        deliveries = [*producer.send_many(topic, [bytes(1_000)] * 32), producer.send(topic, bytes(1_000))]
         with pytest.raises(ClosedError, match="33 records"):
             producer.close(timeout_ms=10)
         for delivery in deliveries:

@@ -86,17 +86,18 @@ def test_a_flush_leaves_a_failure_to_the_task_that_awaits_it():
         (KeyError(), KeyError),
         (SystemExit(3), SystemExit),
         (SystemExit(0), MissingKeyError),
+        (GeneratorExit(), MissingKeyError),
     ],
 )
-@pytest.mark.parametrize("form", ["with", "finally"])
-def test_closing_hides_no_other_failure(form, error, raised):
+@pytest.mark.parametrize("form", ["with", "close", "flush"])
+def test_flushing_or_closing_hides_no_other_failure(form, error, raised):
     async def story(producer, _world):
         async def work():
             await producer.send("t", b"v")
             if error is not None:
                 raise error
 
-        with pytest.raises(raised):
+        with pytest.raises(raised, match="1 record for topic 't' failed"):  # in its message or its notes
             if form == "with":
                 async with producer:
                     await work()
@@ -104,9 +105,28 @@ def test_closing_hides_no_other_failure(form, error, raised):
                 try:
                     await work()
                 finally:
-                    await producer.close()
+                    await getattr(producer, form)()
         with suppress(MissingKeyError):
             await producer.close()
+
+    with_producer(story)
+
+
+@pytest.mark.parametrize("method", ["flush", "close"])
+def test_an_except_block_does_not_go_on_after_a_failure(method):
+    async def story(producer, _world):
+        with pytest.raises(KeyError, match="1 record for topic 't' failed"):
+            try:
+                raise KeyError
+            except KeyError:
+                await producer.send("t", b"v", key=b"k")
+                await producer.flush()
+                await producer.send("t", b"v")
+                await getattr(producer, method)()
+                pytest.fail("the program would now commit its input")
+        # Whoever has caught the KeyError need not have read its note.
+        with pytest.raises(MissingKeyError):
+            await getattr(producer, method)()
 
     with_producer(story)
 
