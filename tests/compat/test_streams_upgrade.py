@@ -123,7 +123,7 @@ def record_count(results):
 
 def test_a_rolling_upgrade_and_its_rollback_lose_nothing_and_repeat_nothing(tmp_path):
     released, today = Release(LAST_VERSION, tmp_path).variables, {}
-    with Cluster() as cluster:
+    with Cluster(processes=True) as cluster:
         shop = Shop(cluster)
         with ExitStack() as first, ExitStack() as upgraded, ExitStack() as rolled_back:
             first.enter_context(shop.process(released))

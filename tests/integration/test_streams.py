@@ -141,7 +141,8 @@ def test_a_run_ends_behind_its_own_topics_and_closes_windows_that_end_in_the_fut
 
 @pytest.mark.parametrize(("guarantee", "copies"), [("exactly_once", 1), ("at_least_once", 2)])
 @pytest.mark.parametrize("build", [lambda stream: stream.count(), lambda stream: stream])
-def test_a_failed_commit_repeats_at_most_results(cluster, topic, monkeypatch, *, guarantee, copies, build):
+def test_a_failed_commit_repeats_at_most_results(cluster, monkeypatch, *, guarantee, copies, build):
+    topic = cluster.topic(partitions=1)  # The first commit then has the result.
     commit_really = Session.commit
 
     async def fail_once(session, commit):

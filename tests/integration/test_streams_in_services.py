@@ -19,7 +19,10 @@ __all__ = ["cluster", "topic"]
 QUERIED = {
     "table": lambda app: app.table(app.name, key=int, value=bytes),
     "windows": lambda app: (
-        app.stream(app.name, key=str).window(tumbling("1h"), emit="updates", grace="0s").count().retain("1d")
+        app.stream(app.name, key=str)
+        .window(tumbling("1h"), emit="updates", grace="0s")
+        .fold(int, lambda n, _: n + 1)
+        .retain("1d")
     ),
 }
 

@@ -66,7 +66,8 @@ def test_lateness_can_be_added_and_removed_and_reopens_no_window_whose_state_is_
     assert count_times(cluster, topic, [14, 51], allowed_lateness="1h") == [(40, 1)]
 
 
-def test_a_step_that_was_reset_corrects_no_earlier_result(cluster, topic):
+def test_a_step_that_was_reset_corrects_no_earlier_result(cluster):
+    topic = cluster.topic(partitions=1, settings={"retention_ms": -1})
     assert count_times(cluster, topic, [41, 51], rekey=False, allowed_lateness="1h") == [(40, 1)]
     change(cluster, topic, lambda registry, about: registry.reset(about, ["tens"]))
     assert count_times(cluster, topic, [42], rekey=False, allowed_lateness="1h") == []
