@@ -32,12 +32,15 @@ from streamkeep.streams.engine.corrections import UNKNOWN, Recomputed, Rewrite, 
 from streamkeep.streams.engine.joined_rows import (
     OLD_VERSION,
     Change,
+    Event,
     JoinedRow,
     Pending,
     Request,
     Response,
+    State,
     answered,
     changed,
+    is_transition,
 )
 from streamkeep.streams.engine.joins import Join
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_key_error
@@ -254,7 +257,7 @@ class Results(StatefulOperator):
     def receive(self, batch: Columns, side: int) -> None:
         keys = [each.key for each in batch.values] if side == 0 else batch.keys
         self.placement.check_records(keys, side)
-        update = changed if side == 0 else answered
+        update, event = (changed, Event.UPDATE) if side == 0 else (answered, Event.RESPONSE)
         results: dict[int, Any] = {}
         corrected: dict[bytes, int] = {}
         for index, (key, message) in enumerate(zip(keys, batch.values, strict=True)):
@@ -263,18 +266,19 @@ class Results(StatefulOperator):
                 continue
             if batch.correction is not None or (side == 1 and _is_correction(before, message)):
                 row, corrected[key] = before.holding(row), batch.times[index]
+                assert is_transition(before.state, Event.CORRECTION, row.state)
             elif row.waiting is None:
                 try:
                     value = self._result(key, row)
                 except Exception as error:
                     if self._is_mixed(row) or super().awaits_correction(key):
-                        self._postpone(key, before.holding(row, is_event=True), error)
+                        self._postpone(key, event, before.holding(row, is_event=True), error)
                         continue
                     self.fail(self._with_left_row(batch.take([index]), side, row), 0, error)
                     row, value = replace(row, failed=True), None
                 if value is not None or self._config.has_result(row) or self._config.has_result(before):
                     results[index] = value
-            self.store.put(key, None if row.is_empty() else row)
+            self.store.put(key, None if row.is_empty() else row)  # Without `_put`, for speed.
         batch = batch.take(list(results))
         if side == 1:
             batch = replace(batch, keys=list(map(self.step.key.decode, batch.keys)), origin=None)
@@ -317,7 +321,7 @@ class Results(StatefulOperator):
             if is_current and not (rewrite or row.pending):
                 continue
             newest = row.newest() if is_current else replace(row.newest(), version=row.version or OLD_VERSION)
-            self._put(key, row.holding(newest, rewrite))
+            self._put(key, Event.REVIEW, row.holding(newest, rewrite))
             rows.append(row)
             if is_current:
                 due[key] = time
@@ -337,14 +341,14 @@ class Results(StatefulOperator):
     def send_when_settled(self, key: bytes) -> None:
         """Have a pending row's result reach the later tables even if it turns out to be unchanged."""
         row: JoinedRow = self.store.peek(key)
-        self._put(key, row.holding(row.newest(), Rewrite.TABLES))
+        self._put(key, Event.REVIEW, row.holding(row.newest(), Rewrite.TABLES))
 
     def _settle(self, times: Mapping[bytes, int]) -> None:
         """Try to pass on the results of these keys' pending values."""
         rows: dict[bool, list[Recomputed]] = {False: [], True: []}
         for key, time in times.items():
             row: JoinedRow | None = self.store.get(key)
-            if row is None or row.pending is None or row.waiting is not None:
+            if row is None or row.pending is None or row.state is State.HELD:
                 continue
             if row.pending.is_event:
                 self._settle_event(key, row, time)
@@ -356,7 +360,7 @@ class Results(StatefulOperator):
                 pending = Pending(
                     sent.left, sent.right, rewrite=Rewrite.TABLES, is_missed=is_mixed, is_sent=True
                 )
-                self._put(key, replace(sent, pending=pending))
+                self._put(key, Event.LATER_FAILURE, replace(sent, pending=pending))
 
     def _settle_event(self, key: bytes, before: JoinedRow, time: int) -> None:
         row = before.newest()
@@ -365,11 +369,11 @@ class Results(StatefulOperator):
             value = self._result(key, row)
         except Exception as error:
             if self._is_mixed(row) or super().awaits_correction(key):
-                self._postpone(key, before, error)
+                self._postpone(key, Event.SETTLE, before, error)
                 return
             self.fail(record, 0, error)
             row, value = replace(row, failed=True), None
-        self._put(key, row)
+        self._put(key, Event.SETTLE, row)
         if self._config.has_result(row) or self._config.has_result(before):
             self.emit(record.with_values([value]))
 
@@ -377,19 +381,19 @@ class Results(StatefulOperator):
         row, had_result = before.newest(), self._config.has_result(before)
         is_same = (row.left, row.right) == (before.left, before.right)
         if is_same and not pending.rewrite:
-            self._put(key, replace(before, pending=None))
+            self._put(key, Event.SETTLE, replace(before, pending=None))
             return None
         try:
             value = self._result(key, row)
         except Exception as error:
             if before.failed and not self._is_mixed(row):  # It has already met the error policy.
-                self._put(key, replace(row, failed=True))
+                self._put(key, Event.SETTLE, replace(row, failed=True))
             else:
-                self._postpone(key, before, error)
+                self._postpone(key, Event.SETTLE, before, error)
             return None
         has_result = self._config.has_result(row)
         was_seen = had_result or before.failed or before.is_withdrawn
-        self._put(key, replace(row, is_withdrawn=was_seen and not has_result))
+        self._put(key, Event.SETTLE, replace(row, is_withdrawn=was_seen and not has_result))
         if pending.is_missed:
             earlier = UNKNOWN
         elif has_result or had_result:
@@ -407,11 +411,13 @@ class Results(StatefulOperator):
             self.try_result(key, self._config.result(row))
         return self._config.result(row)
 
-    def _postpone(self, key: bytes, row: JoinedRow, error: Exception) -> None:
+    def _postpone(self, key: bytes, event: Event, row: JoinedRow, error: Exception) -> None:
         self.context.postpone(self.step.label, self.step.key.decode(key), error)
-        self._put(key, row)
+        self._put(key, event, row)
 
-    def _put(self, key: bytes, row: JoinedRow) -> None:
+    def _put(self, key: bytes, event: Event, row: JoinedRow) -> None:
+        before: State = (self.store.peek(key) or JoinedRow()).state
+        assert is_transition(before, event, row.state), f"{event} cannot lead from {before} to {row.state}"
         self.store.put(key, None if row.is_empty() else row)
         if row.pending is not None:
             self.context.retries.add(self.step.topic)

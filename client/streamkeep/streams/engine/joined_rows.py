@@ -1,9 +1,11 @@
-"""The messages of a foreign-key join, the state of a left row, and how the messages change that state.
+"""The messages of a foreign-key join, the states of a left row, and the transitions between them.
 
 All are stored as arrays. Earlier releases ignore the fields that were added at the end.
 """
 
 from __future__ import annotations
+
+from enum import Enum, Flag, auto
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -59,6 +61,44 @@ class Pending(Struct, array_like=True, frozen=True, gc=False):
     """Whether nothing is pending but a retry for such a step."""
 
 
+class State(Flag):
+    """The state of a left row. It is derived from the fields of `JoinedRow`, and is not stored."""
+
+    ABSENT = auto()  # The left table has no such row.
+    JOINED = auto()  # The later steps have the result of its newest values, if those have one.
+    FAILED = auto()  # `merge` has failed for its newest values, and the error policy was applied.
+    WITHDRAWN = auto()  # A correction has deleted its result.
+    WAITING = auto()  # Its foreign key has changed, and the first response has yet to arrive.
+    HELD = auto()  # It waits likewise, and the response will be part of a correction.
+    PENDING = auto()  # It has newer values than its result, which are joined when it is settled.
+    RETRYING = auto()  # A later step has failed on its corrected result, and must get it again.
+
+
+class Event(Enum):
+    UPDATE = auto()  # The left table has changed the row.
+    RESPONSE = auto()  # The right row of its foreign key has arrived.
+    CORRECTION = auto()  # Changed code has computed its left or right value again.
+    REVIEW = auto()  # Its result may be of an earlier version of the program.
+    SETTLE = auto()  # Its pending values are joined.
+    LATER_FAILURE = auto()  # A later step has failed on the result of that.
+
+
+_UNFINISHED = State.WAITING | State.HELD
+_COMPUTED = State.JOINED | State.FAILED | State.PENDING
+"""The outcomes of joining. A row is pending if it fails while the two sides run different versions."""
+
+TRANSITIONS: tuple[tuple[State, Event, State], ...] = (
+    (~State(0), Event.UPDATE, _COMPUTED | State.ABSENT | State.WAITING),
+    (~(State.ABSENT | State.HELD), Event.RESPONSE, _COMPUTED),
+    (~State(0), Event.CORRECTION, State.PENDING | State.HELD),
+    (~(State.ABSENT | _UNFINISHED), Event.REVIEW, State.PENDING),
+    (_UNFINISHED, Event.REVIEW, State.HELD),
+    (State.PENDING, Event.SETTLE, _COMPUTED | State.ABSENT | State.WITHDRAWN),
+    (State.ABSENT | State.JOINED | State.WITHDRAWN, Event.LATER_FAILURE, State.RETRYING),
+)
+"""The states in which each event can occur, and the states to which it can lead."""
+
+
 class JoinedRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=False):
     """The state of a left row. `left` and `right` are the values that its current result comes from."""
 
@@ -74,6 +114,18 @@ class JoinedRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=Fal
     pending: Pending | None = None
     is_withdrawn: bool = False
     """Whether a correction has deleted the result. If another brings it back, it is not counted again."""
+
+    @property
+    def state(self) -> State:
+        if self.waiting is not None:
+            return State.WAITING if self.pending is None else State.HELD
+        if self.pending is not None:
+            return State.RETRYING if self.pending.is_sent else State.PENDING
+        if self.is_withdrawn:
+            return State.WITHDRAWN
+        if self.left is None:
+            return State.ABSENT
+        return State.FAILED if self.failed else State.JOINED
 
     def newest(self) -> JoinedRow:
         """Return the row as it will be once its pending values have been joined."""
@@ -101,10 +153,14 @@ class JoinedRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=Fal
 
     def awaits_result(self) -> bool:
         """Return whether the current result is about to be replaced, and not just to be sent again."""
-        return self.pending is not None and not self.pending.is_sent
+        return self.state in (State.PENDING, State.HELD)
 
     def is_empty(self) -> bool:
         return self.left is None and self.waiting is None and self.pending is None and not self.is_withdrawn
+
+
+def is_transition(before: State, event: Event, after: State) -> bool:
+    return any(event is each and before in old and after in new for old, each, new in TRANSITIONS)
 
 
 def changed(row: JoinedRow, change: Change) -> JoinedRow:
