@@ -31,10 +31,12 @@ def found(test):
 
 
 def append(test, topic, records):
-    """Write one batch of keys, values and timestamps without processing it."""
+    """Write one batch of keys, values and timestamps without processing it. Rows are marked as inserted."""
     keys, values, times = zip(*records, strict=True)
     encoded = [None if value is None else json.dumps(value).encode() for value in values]
-    test._run.write(Write(topic, [key.encode() for key in keys], encoded, times))
+    test._run.write(
+        Write(topic, [key.encode() for key in keys], encoded, times, [[("op", b"c")]] * len(keys))
+    )
 
 
 def stumble(test, rng):

@@ -38,6 +38,9 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
+_COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
+"""The headers with which the PostgreSQL source says how a row has come about."""
+
 
 @dataclass(frozen=True, slots=True)
 class Join:
@@ -86,6 +89,7 @@ class GlobalLookup(Operator):
 class TableLookup(StatefulOperator):
     """Joins each stream record with the table row that was valid at the record's time.
 
+    A row that was copied from a database is older than its timestamp, so it is valid from the beginning.
     Old row versions are kept up to a size limit. A record older than all of them sees the oldest table state
     that remains. With `latest=True`, each row replaces all versions of its key, and every record sees it.
     """
@@ -101,6 +105,13 @@ class TableLookup(StatefulOperator):
         feeding = list(step.inputs[1].upstream())
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
+        sources = [] if self._is_aggregate or step.config.is_latest else feeding
+        by_timestamp = [each.config is None for each in sources if each.role is Role.SOURCE]
+        self._has_timestamps = any(by_timestamp)
+        """Whether rows are dated by when they were written, which need not be when they became true."""
+        self._dates_copies = self._has_timestamps and all(by_timestamp)
+        self._late: set[tuple[bytes, int]] = set()
+        """The keys and times of the records in the current batch whose row is not known."""
         self.table_steps = [] if self._is_aggregate else feeding
         """The steps that produce the join's table. Their input is read before the stream's.
 
@@ -127,7 +138,12 @@ class TableLookup(StatefulOperator):
         times = self.watermarks(batch) if self._is_aggregate else batch.times
         if self.step.config.is_latest:
             times = [END_OF_TIME] * len(batch)
-        _emit_joined(self, self.step.config, *self.apply(self._find, batch, keys, times))
+        found = self.apply(self._find, batch, keys, times)
+        if self._late:
+            pairs = enumerate(zip(keys, times, strict=True))
+            self._report_late(batch.take([index for index, each in pairs if each in self._late]))
+            self._late.clear()
+        _emit_joined(self, self.step.config, *found)
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
         """Handle a watermark from either side, dropping old table versions. Only the stream's watermark is
@@ -166,43 +182,32 @@ class TableLookup(StatefulOperator):
 
     def _find(self, key: bytes, time: int) -> Any:
         visible = max(time, self.frontier.time)
+        version = self.history.find(key, visible)
         # A key without any version may have had one that was deleted and then dropped.
-        since, data = self.history.find(key, visible) or (visible, None)
-        if since > time:
-            self._report_late(key, time)
-        elif data is None:
-            self._report_newer_row(key, time)
+        since, data = version or (visible, None)
+        if since > time or (version is None and self._may_have_existed(key)):
+            self._late.add((key, time))
         return None if data is None else self._table_codec.decode(data)
 
-    def _report_newer_row(self, key: bytes, time: int) -> None:
-        since, data = self.history.find(key, END_OF_TIME) or (time, None)
-        if data is not None and self.context.environment.may_warn("newer row", self.step.name):
-            warn(
-                _logger,
-                WarningCode.NEWER_ROW,
-                "step '%s' %s records because their key's row is newer than they are, such as one with time "
-                "%d and a row from time %d. Pass latest=True to join with the latest row, or date the rows "
-                "with table(time=...).",
-                self.step.name,
-                "finds no match for" if self.step.config.keeps_unmatched(0) else "drops",
-                time,
-                since,
-            )
+    def _may_have_existed(self, key: bytes) -> bool:
+        """Return whether a key has a row, and nothing says that it had none before its first version."""
+        if not self._has_timestamps or self.history.newest_row(key) is None:
+            return False
+        return self.history.find(key, self.history.first_insert - 1) is not None
 
-    def _report_late(self, key: bytes, time: int) -> None:
+    def _report_late(self, late: Columns) -> None:
         environment = self.context.environment
-        self.context.count_late(1)
+        self.context.count_late(len(late))
         if environment.may_warn("late", self.step.name):
             warn(
                 _logger,
                 WarningCode.LATE_RECORDS,
-                "step '%s' may have joined the record with key %r and time %d with the wrong row, because "
-                "it keeps the table's history only from time %d. If the stream is out of order, increase "
-                "the join's grace= (late records so far: %d)",
+                "step '%s' knows no row as old as some records, such as one with key %r and time %d (late "
+                "records so far: %d). Pass latest=True to join with the latest row, date the rows with "
+                "table(time=...), or increase the join's grace= if the stream is out of order.",
                 self.step.name,
-                key,
-                time,
-                self.frontier.time,
+                late.keys[0],
+                late.times[0],
                 environment.metrics.late,
             )
 
@@ -210,14 +215,27 @@ class TableLookup(StatefulOperator):
         """Store serialized updates of the table."""
         last_wins = self._is_aggregate or self._is_joined or self.step.config.is_latest
         times = self.watermarks(batch) if self._is_aggregate else batch.row_times()
-        for index, (key, data, time) in enumerate(zip(keys, batch.values, times, strict=True)):
+        headers = batch.headers if self._dates_copies else None
+        for index, (key, data, written) in enumerate(zip(keys, batch.values, times, strict=True)):
+            time = self._valid_from(key, written, headers[index]) if headers else written
             is_tombstone = data is None and (
                 batch.origin is None or batch.origin.values[batch.row(index)] is None
             )
-            if is_tombstone or last_wins or time <= self.watermark_dated:
+            if is_tombstone or last_wins or written <= self.watermark_dated:
                 self.history.overwrite(key, time, data)
             else:
                 self.history.insert(key, time, data)
+
+    def _valid_from(self, key: bytes, time: int, headers: Headers) -> int:
+        """Return the time from which a captured row is valid, given its timestamp."""
+        if _INSERTED in headers:
+            self.history.note_insert(time)
+            return time
+        newest = self.history.find(key, END_OF_TIME)
+        if self._is_joined:  # The tables are copied one after the other, so a first result may lack one.
+            return NO_TIME if _COPIED in headers and (newest is None or newest[0] == NO_TIME) else time
+        # An update comes first if it has overtaken the copy, or if compaction has removed the copied row.
+        return NO_TIME if newest is None and (_COPIED in headers or _UPDATED in headers) else time
 
 
 def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[Any]) -> None:

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from streamkeep.streams.engine.state.store import Store, split_timed_key, timed_key
 from streamkeep.streams.engine.state.timers import Timers
-from streamkeep.streams.times import END_OF_TIME
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep_common.limits import KIB
 
 Version: TypeAlias = tuple[int, bytes | None]
@@ -24,6 +24,8 @@ key.
 _REJECTED = RESERVED + b"\x00"
 """The store key prefix that marks a row version as filtered out, as opposed to deleted by a tombstone."""
 # The version's time and the row's key follow. No other internal key has a zero byte after RESERVED.
+_FIRST_INSERT = _REJECTED
+"""The store key of `History.first_insert`. Earlier releases skip every key with this prefix."""
 
 _PAGE_BYTES = 4 * KIB
 _VERSION_OVERHEAD_BYTES = 64
@@ -80,6 +82,16 @@ class History:
                 return page[position - 1]
         return None
 
+    @property
+    def first_insert(self) -> int:
+        """The time of the first row that was marked as inserted. A key that begins from then on is new."""
+        noted: list[Version] | None = self._store.get(_FIRST_INSERT)
+        return _since(noted[0]) if noted else END_OF_TIME
+
+    def note_insert(self, time: int) -> None:
+        if time < self.first_insert:
+            self._store.put(_FIRST_INSERT, [(time, None)])
+
     def newest_row(self, key: bytes) -> bytes | None:
         newest: list[Version] | None = self._store.peek(key)
         return newest[-1][1] if newest else None
@@ -90,6 +102,8 @@ class History:
     def replace(self, key: bytes, time: int, data: bytes | None) -> bool:
         """Change the version from exactly `time`, unless it is a deletion. Return whether it differed."""
         found = self.find(key, time)
+        if found is not None and _since(found) == NO_TIME:  # A copied row is not stored under its own time.
+            time = NO_TIME
         if found is None or _since(found) != time or found[1] == data or time in self._deletions.get(key, ()):
             return False
         self._remove(key, time, time)

@@ -1,0 +1,82 @@
+"""A row that a database had before it was captured joins with records that are older than its copy."""
+
+import pytest
+
+from streamkeep.streams import App
+
+COPY = 1_000
+
+
+def joining(derive=lambda app, table: table, kind="join", **options):
+    app = App("a")
+    table = derive(app, app.table("rows", key=str, value=str, **options))
+    getattr(app.stream("events", key=str), kind)(table, lambda _, row: [row]).to("out")
+    return app
+
+
+def capture(test, op, row, at, *, topic="rows", key="k"):
+    test.send(topic, row, key=key, at=at, headers={"op": op.encode()})
+
+
+def found(test, *times, key="k"):
+    before = len(test.records("out"))
+    for at in times:
+        test.send("events", 0, key=key, at=at)
+    return [row for _, (row,) in test.read("out")[before:]]
+
+
+@pytest.mark.parametrize("kind", ["join", "left_join"])
+@pytest.mark.parametrize("first", ["r", "u"])
+def test_the_first_known_version_of_an_older_row_is_valid_from_the_beginning(kind, first):
+    with joining(lambda _, table: table.filter(bool).map(str.upper), kind).test() as test:
+        capture(test, first, "ada", COPY)
+        test.restart()
+        capture(test, "u", "eve", COPY + 10)
+        assert (found(test, 5, COPY + 9, COPY + 10), test.metrics.late) == (["ADA", "ADA", "EVE"], 0)
+
+
+def test_a_later_copy_changes_no_earlier_time():
+    with joining(kind="left_join").test() as test:
+        capture(test, "r", "ada", COPY)
+        capture(test, "d", None, COPY + 10)
+        capture(test, "r", "eve", COPY + 20)
+        assert (found(test, 5, COPY + 15, COPY + 20), test.metrics.late) == (["ada", None, "eve"], 0)
+
+
+def test_a_copied_row_that_is_filtered_out_was_never_there():
+    with joining(lambda _, table: table.filter(str.isupper)).test() as test:
+        capture(test, "r", "ada", COPY)
+        capture(test, "u", "ADA", COPY + 10)
+        assert (found(test, 5, COPY + 10), test.metrics.late) == (["ADA"], 0)
+
+
+def test_an_inserted_row_did_not_exist_before():
+    with joining().test() as test:
+        capture(test, "c", "ada", COPY)
+        test.restart()
+        assert (found(test, 5, COPY), test.metrics.late) == (["ada"], 0)
+
+
+def test_a_row_that_the_program_dates_keeps_its_time():
+    with joining(time=int).test() as test:
+        capture(test, "r", "50", COPY)
+        assert (found(test, 49, 50), test.metrics.late) == (["50"], 0)
+
+
+def test_the_join_of_two_copied_tables_is_valid_from_the_beginning():
+    def derive(app, table):
+        return table.left_join(app.table("other", key=str, value=str), lambda *both: f"{both[0]}+{both[1]}")
+
+    with joining(derive).test() as test:
+        capture(test, "r", "a", COPY)
+        capture(test, "r", "b", COPY + 1, topic="other")
+        capture(test, "u", "c", COPY + 10, topic="other")
+        assert found(test, 5, COPY + 10) == ["a+b", "a+c"]
+
+
+def test_a_record_is_late_if_nothing_tells_whether_its_newer_row_existed():
+    with joining().test() as test:
+        test.send("rows", "ada", key="k", at=COPY)
+        capture(test, "c", "eve", COPY + 10, key="new")
+        assert (found(test, 5, key="unknown"), found(test, 5, key="new"), test.metrics.late) == ([], [], 0)
+        assert (found(test, 5), test.metrics.late) == ([], 1)
