@@ -6,6 +6,7 @@ import shlex
 
 from streamkeep.datatypes.declarations import declarations_text
 from streamkeep.tables import ColumnError, Notice
+from streamkeep.tables.decoding import remedy_of
 
 _NULLS = 'select "Read values that do not fit as NULL"'
 
@@ -21,7 +22,9 @@ def notice_text(notice: Notice, *, is_console: bool) -> str:
 
 
 def column_error_text(error: ColumnError, *, is_console: bool) -> str:
-    declared = declarations_text({error.field: error.fitting_type})
+    remedy = remedy_of(error)  # It keeps the kind of the column, whereas text would compare differently.
+    keeps_kind = remedy.columns and not remedy.needs_nulls
+    declared = declarations_text(remedy.columns if keeps_kind else {error.field: error.fitting_type})
     if is_console:
         declare = f'declare {declared} under "Column types", ' if error.field else ""
         return (

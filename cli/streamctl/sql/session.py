@@ -37,7 +37,6 @@ from streamkeep.blocking import Client
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.columns import RECORD_TYPE
-from streamkeep.tables.decoding import remedy_of
 from streamkeep.tables.topic_table import (
     aliases_of,
     fields_of,
@@ -220,26 +219,20 @@ class Session:
     def _start(self, as_text: Collection[str] = (), *, has_rows: bool, as_json: bool) -> Result | None:
         """Run the statement up to its first rows.
 
-        If it fails because it takes a time or a struct for text where `_value` is out of reach, or because a
-        value does not have the type that the sample suggested, it is tried again with such columns as text.
+        If it fails because it takes a time or a struct for text where `_value` is out of reach, it is tried
+        again with such columns as text.
         """
         self._as_text = as_text
         try:
             return self._first_rows(has_rows=has_rows, as_json=as_json)
         except CommandError as error:
             for names in self._text_candidates(error):
-                notice = self._retry_notice(names, error.__cause__)
+                cause = str(error.__cause__).splitlines()[0].removesuffix(".")
                 with suppress(CommandError):
-                    result = self._start([*as_text, *names], has_rows=has_rows, as_json=as_json)
-                    self._warn(notice)
+                    result = self._start(names, has_rows=has_rows, as_json=as_json)
+                    self._warn(Notice(f"the query read {', '.join(names)} as text, because of this: {cause}"))
                     return result
             raise
-
-    def _retry_notice(self, names: list[str], cause: BaseException | None) -> Notice:
-        problem = f"the query read {', '.join(names)} as text, because of this: "
-        if not isinstance(cause, ColumnError):
-            return Notice(problem + str(cause).splitlines()[0].removesuffix("."))
-        return replace(remedy_of(cause), problem=problem + cause.problem)
 
     def _text_candidates(self, error: CommandError) -> list[list[str]]:
         """Return the sets of columns with which, as text, a statement may not have had this error."""
@@ -250,13 +243,7 @@ class Session:
             if it.as_text
         }
         rich.pop("_key", None)
-        if isinstance(misfit := error.__cause__, ColumnError):
-            return [
-                [name]
-                for name, it in rich.items()
-                if it.name == misfit.field and it.depends_on_sample and name not in self._as_text
-            ]
-        if self._as_text or not _TYPE_ERROR.search(error.message):
+        if self._as_text or isinstance(error.__cause__, ColumnError) or not _TYPE_ERROR.search(error.message):
             return []
         named = [name for name in rich if re.search(_word(name), self._statement, re.IGNORECASE)]
         return [[name] for name in named] + ([named] if len(named) > 1 else [])

@@ -54,6 +54,8 @@ class Diagnosis:
 
     def __init__(self, name: str, shape: Shape, values: Located) -> None:
         self.oddities: list[Oddity] = []
+        self.odd_records: set[Position] = set()
+        """The records without which the field would have its natural type. A schema's union has none."""
         self.natural_type = self._type_of(shape, values, (name,), 0)
 
     def _type_of(self, shape: Shape, values: Located, path: FieldPath, depth: int) -> ColumnType:
@@ -61,6 +63,7 @@ class Diagnosis:
             return declarable(shape.column_type())
         if depth >= MAX_DEPTH:
             self.oddities.append(Oddity(values[0][0], path[:1], f"more than {MAX_DEPTH} levels of nesting"))
+            self.odd_records.update(position for position, _ in values)
             return JSON
         if shape.expected == JSON:
             position, text = next((each for each in values if isinstance(each[1], str)), (None, ""))
@@ -73,6 +76,10 @@ class Diagnosis:
             position, value = odd[0]
             shown = f"{'the string' if isinstance(value, str) else 'the value'} {excerpt(value)}"
             self.oddities.append(Oddity(position, path, f"{shown} among {family}", len(odd) < len(usual)))
+        is_union = shape.expected is not None and not shape.is_known
+        # Text holds every value, but a mixture within a list or an object makes the whole column text.
+        if not is_union and (family != "strings" or (depth > 0 and not shape.text_holds())):
+            self.odd_records.update(position for position, _ in odd)
         if isinstance(usual[0][1], list):
             natural = list_type(self._type_of(shape.item_shape(), items_of(usual), path, depth + 1))
         elif isinstance(usual[0][1], dict):
@@ -80,7 +87,6 @@ class Diagnosis:
         else:
             natural = declarable(shape_of(usual, shape.expected).column_type())
         # A part that does not fit would make its whole column null, whereas text keeps every value.
-        is_union = shape.expected is not None and not shape.is_known
         prefers_text = depth > 0 and (is_union or family in ("numbers", "booleans"))
         return TEXT if prefers_text and not all_fit(odd, natural) else natural
 
@@ -110,6 +116,7 @@ class Diagnosis:
             clash = "a name that is empty, or differs from another only in case,"
             detail = "too many names for a struct" if shape.has_too_many_members else clash
             self.oddities.append(Oddity(min(odd), path, detail))
+            self.odd_records.update(odd)
         return map_type(TEXT, declarable(shape_of(items_of(objects)).column_type()))
 
 
@@ -118,7 +125,8 @@ def _split(shape: Shape, values: Located) -> tuple[str, Located, Located]:
     groups: dict[str, Located] = defaultdict(list)
     for each in values:
         groups[shape.family_of(each[1])].append(each)
-    family = max(groups, key=lambda name: (len(groups[name]), name == "strings"))
+    # In a tie, a type that refuses the other values is better than text, which would compare them wrongly.
+    family = max(groups, key=lambda name: (len(groups[name]), name != "strings"))
     usual = groups.pop(family)
     odd = [each for group in groups.values() for each in group]
     if family == "strings":  # Any text may happen to look like a time.

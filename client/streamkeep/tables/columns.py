@@ -235,6 +235,8 @@ class Sample:
         fields that never appeared, and then RECORD_COLUMNS.
         """
         self._warn_of_wrong_case()
+        fallbacks = Fallbacks(self._batches, self._formats)
+        self._ignore_odd_records(fallbacks)
         by_name = self._sampled_fields()
         # A field's old name counts only if the sample has the new one, and no longer the old one.
         renamed = {old: new for old, new in self._aliases.items() if new in by_name and old not in by_name}
@@ -247,7 +249,17 @@ class Sample:
         schema = self._schema(fields, key)
         taken = set(map(str.lower, schema.names))  # SQL ignores case.
         aliases = {old: names[new] for old, new in renamed.items() if old.lower() not in taken}
-        return self._with_fallbacks(Columns(schema, fields, key, self._value_field(), self._formats, aliases))
+        columns = Columns(schema, fields, key, self._value_field(), self._formats, aliases)
+        return self._with_fallbacks(columns, fallbacks)
+
+    def _ignore_odd_records(self, fallbacks: Fallbacks) -> None:
+        shapes = self._values.members
+        for name in shapes.keys() - self._declared.keys():
+            shapes[name] = fallbacks.usual_shape(name, shapes[name])
+        if self._untyped_keys == BINARY and fallbacks.has_text_keys():
+            self._untyped_keys = TEXT
+        if self._value_type == BINARY and not self._is_value_declared and fallbacks.has_text_values():
+            self._value_type = TEXT
 
     def _sampled_fields(self) -> dict[str, Field]:
         """Return the fields of the sampled values, by their names in the records."""
@@ -280,8 +292,7 @@ class Sample:
         )
         return schema.with_metadata(_pandas_metadata({**fields, "_key": key}))
 
-    def _with_fallbacks(self, columns: Columns) -> Columns:
-        fallbacks = Fallbacks(self._batches, self._formats)
+    def _with_fallbacks(self, columns: Columns, fallbacks: Fallbacks) -> Columns:
         fields, key, value = dict(columns.fields), columns.key, columns.value
         respelled = fallbacks.of_names({it.name: column for column, it in fields.items()})
         for column, field in columns.fields.items():

@@ -1,5 +1,5 @@
-"""Explains why columns did not get their natural types or names, with the sampled record that is the cause.
-No I/O.
+"""Keeps odd records from deciding the types of columns. Where a column still lacks its natural type or name,
+explains that with the sampled record that is the cause. No I/O.
 
 The sample is parsed again for this, but only if its shape shows that something may be odd.
 """
@@ -32,6 +32,30 @@ class Fallbacks:
 
     def __init__(self, batches: Sequence[ConsumedBatch], formats: Formats) -> None:
         self._batches, self._formats = batches, formats
+
+    def usual_shape(self, name: str, shape: Shape) -> Shape:
+        """Return a field's shape without its odd records, unless those are most of them. A read then treats
+        an odd record as it would outside the sample: it converts exactly, or the error names it.
+        """
+        if not shape.may_have_oddities():
+            return shape
+        values = members_of(self._objects, name)
+        odd = Diagnosis(name, shape, values).odd_records
+        if not odd or 2 * len(odd) > len(values):
+            return shape
+        usual = Shape(is_basic=self._formats.is_basic, depth=1)
+        if shape.expected:
+            usual.expect(shape.expected)
+        usual.add(value for position, value in values if position not in odd)
+        return usual
+
+    def has_text_values(self) -> bool:
+        return _is_mostly_text(self._decoded("values", self._formats.value_bytes))
+
+    def has_text_keys(self) -> bool:
+        keys = self._decoded("keys", self._formats.key)
+        untyped = [(at, value) for at, (column_type, value) in keys if not column_type]
+        return len(untyped) == len(keys) and _is_mostly_text(untyped)
 
     def of_type(self, name: str, shape: Shape) -> tuple[list[Notice], set[str]]:
         """Return a warning if odd values have made a field, or a part of it, text, and the names of the
@@ -140,14 +164,17 @@ def _type_notices(name: str, shape: Shape, values: Located, diagnosis: Diagnosis
 
 def _binary_notices(column: str, values: Located, *, has_json: bool) -> Iterator[Notice]:
     odd = next((at for at, value in values if not is_utf8(value)), None)
-    texts = sum(is_utf8(value) and not _BINARY_MARK.search(value) for _, value in values)
-    if odd and (has_json or 2 * texts > len(values)):
+    if odd and (has_json or _is_mostly_text(values)):
         yield Notice(
             f"column {column!r} is binary, so text and JSON functions misread it in every record: in {odd}, "
             "it is not valid UTF-8",
             {column: "text"},
             needs_nulls=True,
         )
+
+
+def _is_mostly_text(values: Located) -> bool:
+    return 2 * sum(is_utf8(value) and not _BINARY_MARK.search(value) for _, value in values) > len(values)
 
 
 def is_utf8(data: bytes) -> bool:

@@ -55,7 +55,15 @@ def test_inference_finds_the_types_that_duckdb_finds_and_the_default_is_still_te
 
 @pytest.mark.parametrize(
     "values",
-    [["2024-02-30"], ["25/03/2024"], ["2024-03-25", "soon"], ["007"], [[1, "a"]], [{}], [{"x": 1, "X": 2}]],
+    [
+        ["2024-02-30"],
+        ["25/03/2024"],
+        ["2024-03-25", "soon", "later"],
+        ["007"],
+        [[1, "a"]],
+        [{}],
+        [{"x": 1, "X": 2}],
+    ],
     ids=str,
 )
 def test_what_is_ambiguous_or_mixed_stays_the_text_that_it_was(values):

@@ -35,22 +35,51 @@ def advised(warning):
     return {"columns": parse_declarations(words[0]), "on_error": "null" if words[1:] else "raise"}
 
 
+@pytest.mark.parametrize("at", [0, 550, 1_099])
+@pytest.mark.parametrize(
+    ("usual", "odd"),
+    [
+        (9, "10"),
+        (9.5, "n/a"),
+        (True, "yes"),
+        (MORNING, "soon"),
+        ([1, 2], "none"),
+        ([{"sku": 1}], [{"sku": "1-B"}]),
+        ({"t": MORNING}, {"t": ""}),
+    ],
+)
+def test_an_odd_record_fails_the_query_wherever_it_is(session_of, usual, odd, at):
+    session, run = session_of(drifting(usual, odd, at))
+    assert run("select max(n) from TOPIC") == [("1099",)] and not session.warnings()
+    with pytest.raises(CommandError, match=f"offset {at}: field 'a'"):
+        run("select max(a) from TOPIC")
+
+
+@pytest.mark.parametrize("at", [0, 550])
+def test_an_odd_record_that_converts_exactly_leaves_the_type_as_it_is(session_of, at):
+    session, run = session_of(drifting([{"sku": "x"}], [{"sku": 7}], at))
+    assert run("select sum(len(a)), min(a[1].sku) from TOPIC") == [("1100", "7")] and not session.warnings()
+
+
+@pytest.mark.parametrize("at", [7, 550])
+@pytest.mark.parametrize(
+    ("usual", "odd", "expression", "answer"),
+    [(9, "10", "max(a)", "10"), ([{"sku": 1}], [{"sku": "1-B"}], "sum(len(a))", "1100")],
+)
+def test_the_advice_for_an_odd_record_keeps_the_kind_of_its_column(
+    session_of, *, usual, odd, at, expression, answer
+):
+    _, run = session_of(values := drifting(usual, odd, at))
+    with pytest.raises(CommandError) as raised:
+        run(query := f"select {expression} from TOPIC")
+    (declared,) = shlex.split(raised.value.message.partition("--columns ")[2].partition(" to keep")[0])
+    _, run = session_of(values, columns=parse_declarations(declared))
+    assert run(query) == [(answer,)]
+
+
 @pytest.mark.parametrize(
     ("usual", "odd", "at", "expression", "answer"),
     [
-        ([{"sku": 1}], [{"sku": "1-B"}], 7, "sum(len(a))", "1100"),
-        ([{"sku": 1}], [{"sku": "1-B"}], 550, "sum(len(a))", "1100"),
-        ([{"price": 1}], [{"price": 1.5, "note": "new"}], 550, "sum(len(a))", "1100"),
-        ([{"sku": 1}], "none", 550, "sum(len(a))", "1099"),
-        (MORNING, "2024-03-25T08:00:00.000000001Z", 550, "count(a)", "1100"),
-        ({"t": MORNING}, {"t": ""}, 7, "count_if(a.t < '2024-03-25 12:00')", "1099"),
-        ([1, 2], "none", 0, "sum(len(a))", "2198"),
-        ([{"id": 1}], [{"ID": 1}], 7, "sum(len(a))", "1100"),
-        ([{"id": 1}], [dict.fromkeys(map(str, range(300)), 1)], 7, "sum(len(a))", "1100"),
-        (9, "10", 7, "max(a)", "10"),
-        (True, "yes", 7, "max(a)", "true"),
-        (MORNING, "soon", 7, "count_if(a < '2024-03-25 12:00')", "1099"),
-        ({"t": MORNING}, {"t": "soon"}, 7, "count_if(a.t < '2024-03-25 12:00')", "1099"),
         (None, MORNING, 550, "count_if(a < '2024-03-25 12:00')", "1"),
         ({"t": None}, {"t": MORNING}, 550, "count_if(a.t < '2024-03-25 12:00')", "1"),
         ([], [[1, 2]], 550, "sum(len(a[1]))", "2"),
@@ -124,19 +153,19 @@ def test_a_key_without_the_schema_of_the_others_is_named(registry, session_of):
 
 
 @pytest.mark.parametrize("column", ["_key", "_value"])
-def test_one_record_that_makes_text_binary_is_named(session_of, column):
+def test_one_record_does_not_make_text_binary(session_of, column):
     texts = [b'{"c": "Bonn"}', b'{"c": "Bonn"}', b'{"c": "K\xf6ln"}']
-    session, run = session_of(texts, texts)
-    run(query := f"select count({column}->>'c') from TOPIC")
-    assert "offset 2" in session.warnings()[0]
-    _, run = session_of(texts, texts, **advised(*session.warnings()))
+    _, run = session_of(texts, texts)
+    with pytest.raises(CommandError, match="offset 2"):
+        run(query := f"select count({column}->>'c') from TOPIC")
+    _, run = session_of(texts, texts, on_error="null")
     assert run(query) == [("2",)]
 
 
-def test_a_value_that_does_not_fit_a_published_type_is_named(caplog):
+def test_a_value_that_does_not_fit_a_published_type_is_named():
     values = encoded({"a": each} for each in ("9.90", "10.00", "free"))
-    to_arrow(batch(*values, headers={0: [("streamkeep.types", b"a=decimal(9,2)")]}), types="full")
-    assert "offset 12" in caplog.text and "decimal(9,2)" in caplog.text
+    with pytest.raises(ColumnError, match=r"offset 12.*decimal\(9,2\)"):
+        to_arrow(batch(*values, headers={0: [("streamkeep.types", b"a=decimal(9,2)")]}), types="full")
 
 
 @pytest.mark.parametrize("at", [7, 550])
@@ -177,10 +206,10 @@ def test_two_fields_that_differ_in_case_warn_only_a_query_that_gets_the_wrong_on
 
 
 @pytest.mark.parametrize(("types", "latest"), [("basic", False), ("full", False), ("full", True)])
-def test_a_dataframe_warns_once(cluster, client, types, latest):
+def test_a_dataframe_names_an_odd_record(cluster, client, types, latest):
     put(client, topic := cluster.topic(), drifting(1, "x", 7), keys=encoded(range(1_100)))
-    TopicTable(client, topic, types=types, latest=latest, on_notice=(notices := []).append).to_arrow()
-    assert [(each.columns, each.needs_nulls) for each in notices] == [({"a": "integer"}, True)]
+    with pytest.raises(ColumnError, match="offset 7"):
+        TopicTable(client, topic, types=types, latest=latest).to_arrow()
 
 
 @pytest.mark.parametrize(
@@ -203,10 +232,10 @@ def test_a_column_with_its_natural_or_requested_type_gives_no_warning(cluster, c
     assert notices == []
 
 
-def test_an_error_that_a_fallback_causes_names_the_odd_record(session_of):
-    _, run = session_of(drifting(1, "x", 7))
-    with pytest.raises(CommandError, match=r"offset 7 .*--columns a=integer"):
-        run("select sum(a) from TOPIC")
+def test_an_error_that_a_mixture_causes_names_a_record(session_of):
+    _, run = session_of(encoded([{"a": [1, 2, "x"]}] * 3))
+    with pytest.raises(CommandError, match=r"offset 0 .*--columns"):
+        run("select list_sum(a) from TOPIC")
 
 
 @pytest.mark.parametrize(("is_console", "advice"), [(False, "--columns"), (True, "Column types")])

@@ -97,12 +97,15 @@ def test_the_advice_for_numbers_in_text_mends_the_answer(session_of):
     assert run("select max(p) from TOPIC") == [("100.00",)]
 
 
-def test_a_published_decimal_with_more_digits_than_the_sample_is_read_as_text(cluster, client, tmp_path):
+def test_a_published_decimal_with_more_digits_than_the_sample_gets_advice(cluster, client, tmp_path):
     values = [b'{"v": "%s"}' % (b"9.125" if each == 13_337 else b"8.80") for each in range(30_000)]
     put(client, topic := cluster.topic(), values, headers=[[("streamkeep.types", b"v=decimal")]] * 30_000)
-    with Session(client, [topic], Options(str(tmp_path))) as session:
-        assert rows(session, f'select max(v::double) from "{topic}"') == [("9.125",)]
-        assert "read v as text" in session.warnings()[0]
+    advice = r"offset 13337.*v=decimal\(38,3\)"
+    with (
+        Session(client, [topic], Options(str(tmp_path))) as session,
+        pytest.raises(CommandError, match=advice),
+    ):
+        rows(session, f'select max(v) from "{topic}"')
 
 
 def test_queries_that_take_times_and_objects_for_text_still_run(session_of):
@@ -279,15 +282,6 @@ def test_a_record_with_a_byte_order_mark_has_stored_text_too(session_of):
     assert run("select p->>'at' from TOPIC") == [("2024-03-25T08:00:00Z",)]
 
 
-def test_all_records_are_shown_although_late_ones_do_not_fit_the_inferred_types(session_of):
-    values = [b'{"t": "2024-03-25T08:00:00Z", "s": {"x": 1}}'] * 60_000
-    values[600], values[-600] = b'{"t": ""}', b'{"s": "gone"}'
-    session, run = session_of(values)
-    found = run("from TOPIC")
-    assert (len(found), found[600][0], found[-600][1]) == (len(values), "", "gone")
-    assert sorted(each[:24] for each in session.warnings()) == [f"The query read {it} as text" for it in "st"]
-
-
 def test_a_member_is_not_taken_for_its_namesake_in_another_column(session_of):
     session, run = session_of([b'{"before": {"price": "9"}, "after": {"price": 1, "more": {"none": {}}}}'])
     assert run("select max(after.price) from TOPIC") == [("1",)] and not session.warnings()
@@ -347,7 +341,10 @@ def test_ordering_formatted_numbers_gives_a_warning(session_of, number):
 
 @pytest.mark.parametrize(
     ("column", "values"),
-    [("_value", [b"9", b"100"]), ("t", [b'{"t": 1711353600000}', b'{"t": "2020-03-25T08:00:00Z"}'])],
+    [
+        ("_value", [b"9", b"100"]),
+        ("t", [b'{"t": "25/03/2024"}', b'{"t": "25/03/2020"}', b'{"t": "2020-03-25"}']),
+    ],
 )
 def test_ordering_bare_numbers_or_a_mixture_of_times_gives_a_warning(session_of, column, values):
     session, run = session_of(values)
@@ -388,19 +385,17 @@ def test_a_time_is_compared_as_a_time_under_every_name(session_of):
         assert run(f"select count(*) from {table} where u < '2024-03-25 09:00'") == [("1",)], table
 
 
-def test_a_value_that_the_inferred_time_does_not_hold_makes_the_column_text_with_a_warning(session_of):
-    session, run = session_of(
-        [b'{"d": "soon"}' if n == 550 else b'{"d": "2024-03-25"}' for n in range(1_100)]
-    )
-    assert run("select max(d) from TOPIC") == [("soon",)]
-    assert "offset 550" in session.warnings()[0] and "letter by letter" in session.warnings()[1]
+def test_a_value_that_the_inferred_time_does_not_hold_fails_the_query(session_of):
+    _, run = session_of([b'{"d": "soon"}' if n == 550 else b'{"d": "2024-03-25"}' for n in range(1_100)])
+    with pytest.raises(CommandError, match="offset 550"):
+        run("select max(d) from TOPIC")
 
 
-def test_another_spelling_of_an_inferred_uuid_stays_another_value(session_of):
+def test_another_spelling_of_an_inferred_uuid_is_not_taken_for_the_same_value(session_of):
     text = b"0f8fad5b-d9cb-469f-a165-70867728950e"
-    session, run = session_of([b'{"u": "%b"}' % (text.upper() if n == 550 else text) for n in range(1_100)])
-    assert run("select count(distinct u) from TOPIC") == [("2",)]
-    assert "offset 550" in session.warnings()[0]
+    _, run = session_of([b'{"u": "%b"}' % (text.upper() if n == 550 else text) for n in range(1_100)])
+    with pytest.raises(CommandError, match="offset 550"):
+        run("select count(distinct u) from TOPIC")
 
 
 def test_comparing_bytes_with_a_string_gives_a_warning(registry, session_of):
