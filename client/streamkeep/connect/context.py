@@ -65,5 +65,8 @@ class Context:
     adds one, and `await notices.withdraw(subject)` removes it. During `check`, they are only logged."""
     transforms: Sequence[Callable[[Record], Any]] = ()
     """The connector's transforms. The runtime applies them."""
+    keeps_earlier_defaults: bool = False
+    """Whether 0.8.0 or an earlier release has run this sink. It is set only if the sink's class has
+    `has_changed_defaults = True`."""
     partition: Partition | None = None
     """During a Sink's `write`: the partition that the records come from, even if a transform renamed it."""

@@ -475,6 +475,11 @@ def type_of(value: Any, *, is_basic: bool = False) -> ColumnType:
     return shape.column_type()
 
 
+def is_typed_text(text: str) -> bool:
+    """Return whether a string is how JSON holds a time, a duration, a UUID or a decimal."""
+    return bool(moment_of(text) or _UUID.fullmatch(text) or _NUMBER.fullmatch(text) or interval_of(text))
+
+
 def is_evident(column_type: ColumnType, values: Iterable[Any]) -> bool:
     """Return whether inference finds this type in any sample of these JSON values that is not all null."""
     if column_type.kind in ("integer", "boolean", "uuid", "date", "time", "timestamp", "local_timestamp"):

@@ -14,6 +14,8 @@ KEY_HEADER = "streamkeep.key"
 TABLE_KEY_HEADER = "streamkeep.table-key"
 """The header with the key under which Streams stores a table's row, if that is not the record's key. A reset
 needs it to tell which rows the table no longer has."""
+JSON_KEY_HEADER = ("streamkeep.key-format", b"json")
+"""The header which says that the quotes around a record's key are JSON's, and not part of the key."""
 
 _MAX_HEADER_BYTES = 16 * 1_024
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode

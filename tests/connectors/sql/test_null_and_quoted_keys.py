@@ -29,13 +29,14 @@ async def test_a_null_key_is_rejected_with_the_constraint_that_it_needs(delivery
         await delivery.run(({"id": None}, {"id": None}))
 
 
-@pytest.mark.parametrize(
-    ("value", "stored", "is_told"),
-    [({"n": 1}, '"a"', True), ({"id": "a"}, "a", True), ({"id": '"a"'}, '"a"', False)],
-)
-async def test_the_first_quoted_key_names_the_setting(delivery, caplog, value, stored, is_told):
-    target = delivery.target
+async def test_a_date_in_quotes_is_stored_without_them(delivery, target):
     target.sql("create table items (id text primary key, n int)")
-    await delivery.run((b'"a"', value))
-    assert target.sql("select id from items") == [(stored,)]
-    assert ('key_format = "json"' in caplog.text) == is_told
+    await delivery.run((b'"2024-03-25"', {"n": 1}))
+    assert target.sql("select id from items") == [("2024-03-25",)]
+
+
+async def test_a_table_with_keys_in_quotes_gets_no_second_rows(delivery, target):
+    target.sql("create table items (id text primary key, n int)")
+    target.sql("""insert into items values ('"2024-03-25"', 0)""")
+    with pytest.raises(Exception, match="stored with their quotes"):
+        await delivery.run((b'"2024-03-25"', {"n": 1}))

@@ -8,7 +8,7 @@ import logging
 import random
 import ssl
 from base64 import b64encode
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from ipaddress import ip_address
 
 import pytest
@@ -20,6 +20,7 @@ from streamkeep.connect.connectors.http import endpoint, sink
 from streamkeep.connect.tasks import garbage, progress
 from streamkeep.connect.tasks.sink_consumer import PartitionBuffer
 from streamkeep.connect.testing import check, kill_at_every_await, run_once, running
+from streamkeep.datatypes.row_keys import key_header
 from streamkeep_common.retry import RetryPolicy
 from streamkeep_local.certificates import Authority
 from tests.integration.connect import samples
@@ -312,14 +313,35 @@ async def test_a_receiver_that_applies_envelopes_ends_with_the_topics_rows(
     assert (set(await dead(topic)), "skipped" in caplog.text) == ({"text"}, False)
 
 
-@both_formats
-async def test_only_the_first_skipped_deletion_gets_a_notice(cluster, fill, http, caplog, form):
-    definition = http(topic := await fill([1]), form)
-    for notices in (0, 1, 1):
+@pytest.mark.parametrize("is_compacted", [True, False])
+async def test_a_new_sink_refuses_a_table_before_its_first_request(cluster, server, http, is_compacted):
+    topic = await cluster.topic(settings={"cleanup_policy": "compact" if is_compacted else "delete"})
+    async with Producer(cluster.bootstrap) as producer:
+        await producer.send(topic, b"1", key=b"k", headers={} if is_compacted else [key_header(["id"])])
+    definition = http(topic)
+    for _ in range(2):
+        with pytest.raises(Refused, match="Set envelope = true"):
+            await run_once(cluster.bootstrap, definition)
+    assert server.requests == []
+    definition["config"]["envelope"] = False
+    await run_once(cluster.bootstrap, definition)
+    assert [each.body for each in server.requests] == [b"1"]
+
+
+@pytest.mark.parametrize("is_of_earlier_release", [True, False])
+async def test_only_a_sink_of_an_earlier_release_skips_a_tombstone_unasked(
+    cluster, fill, server, http, *, monkeypatch, is_of_earlier_release
+):
+    definition = http(topic := await fill([1]))
+    with monkeypatch.context() as patched:
+        patched.setattr(sink.HttpSink, "has_changed_defaults", not is_of_earlier_release)
         await run_once(cluster.bootstrap, definition)
-        assert caplog.text.count("keys and deletions are left out") == notices
-        async with Producer(cluster.bootstrap) as producer:
-            await producer.send(topic, None, key=b"deleted")
+    async with Producer(cluster.bootstrap) as producer:
+        await producer.send(topic, None, key=b"deleted")
+        await producer.send(topic, b"2", key=b"kept")
+    with nullcontext() if is_of_earlier_release else pytest.raises(Refused, match="has a tombstone"):
+        await run_once(cluster.bootstrap, definition)
+    assert [each.body for each in server.requests] == ([b"1", b"2"] if is_of_earlier_release else [b"1"])
 
 
 async def test_records_that_transforms_merge_or_multiply_have_different_keys(cluster, fill, server, http):

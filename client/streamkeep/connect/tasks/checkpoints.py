@@ -18,6 +18,7 @@ from streamkeep.producer.delivery import Deliveries
 from streamkeep.producer.producer import Producer
 
 _PREFIX = "checkpoints"
+_EARLIER_DEFAULTS = ("earlier-defaults",)
 
 
 class Checkpoint(NamedTuple):
@@ -43,6 +44,16 @@ class Checkpoints:
             partition: max(found.values(), key=lambda each: (each.offset, each.metadata.until or 0))
             for partition, found in self._found.items()
         }
+
+    async def keeps_earlier_defaults(self) -> bool:
+        """Return whether an earlier release has run the sink. The answer is stored before the first backup
+        of this release, so backups without it are of an earlier one.
+        """
+        stored = await self._store.read(isolation="read_uncommitted")
+        if _EARLIER_DEFAULTS not in stored:
+            stored[_EARLIER_DEFAULTS] = any(key[0] == _PREFIX for key in stored)
+            await self._store.write({_EARLIER_DEFAULTS: stored[_EARLIER_DEFAULTS]})
+        return bool(stored[_EARLIER_DEFAULTS])
 
     async def send(self, producer: Producer, partition: Partition, checkpoint: Checkpoint) -> Deliveries:
         """Back up `checkpoint`, the sink's committed offset for `partition`, and delete the older backups

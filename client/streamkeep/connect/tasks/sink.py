@@ -100,6 +100,8 @@ class SinkRun:
 
     async def _open(self) -> None:
         client = self._runtime.client
+        if getattr(self._factory.kind, "has_changed_defaults", False):
+            self._progress.context.keeps_earlier_defaults = await self._checkpoints.keeps_earlier_defaults()
         await self._writer.open()
         await self._producer.start()
         await self._dead_letters.create_topic()

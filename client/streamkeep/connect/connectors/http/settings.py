@@ -27,9 +27,10 @@ class Settings(RegistrySettings):
     """The `http://` or `https://` URL to post to. `user:password@` in it is sent as Basic authentication."""
     format: Literal["record", "jsonl"] = "record"
     """`record` sends each value unchanged, in a request of its own. `jsonl` sends batches of JSON lines."""
-    envelope: bool = False
+    envelope: bool | None = None
     """Send `{"topic": ..., "key": ..., "value": ..., "deleted": false}` in place of each value, which must be
-    JSON. A tombstone is then sent too, with `"deleted": true`."""
+    JSON. A tombstone is then sent too, with `"deleted": true`. With `false`, tombstones are skipped.
+    If it is not set, the sink refuses a table."""
     key_format: KeyFormat = "plain"
     """With `envelope`: `plain` embeds a key that is a JSON object or array, and sends any other as a string.
     `json` embeds every key, for keys such as `7` or `"2024-03-25"` with its quotes."""

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass
 
-from streamkeep.connect import Batching, Record, Rejected, Sink, Unavailable
+from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.connect import Batching, Record, Refused, Rejected, Sink, Unavailable
 from streamkeep.connect.connectors.http.endpoint import Endpoint
 from streamkeep.connect.connectors.http.envelopes import in_envelopes
 from streamkeep.connect.connectors.http.requests import idempotency_key, json_lines
 from streamkeep.connect.connectors.http.responses import RECORD_STATUSES, Response
 from streamkeep.connect.connectors.http.settings import Settings
 from streamkeep.connect.errors import TooSlow
-from streamkeep.connect.records import values_of
+from streamkeep.connect.records import are_rows, values_of
 from streamkeep.connect.schemas import check_registry
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import UnknownTopicError
 from streamkeep_common.retry import RetryPolicy
 
 _logger = get_logger(__name__)
@@ -24,7 +26,6 @@ RETRY = RetryPolicy(first_wait_ms=250, max_wait_ms=2_000)
 _RETRIES = 4
 _MAX_WAIT_S = 60
 _SUSPICIOUS_REFUSALS = 10
-_SKIPPED_DELETIONS = "skipped-deletions"
 
 
 @dataclass(kw_only=True)
@@ -33,6 +34,7 @@ class HttpSink(Settings, Sink):
 
     identity_settings = ("url",)
     accepts_columnar = True
+    has_changed_defaults = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -41,6 +43,7 @@ class HttpSink(Settings, Sink):
         self._has_delivered = False
         self._batch_bytes = self.batch_bytes
         self._refusals_in_a_row = 0
+        self._uncompacted: set[str] = set()
 
     @property
     def ignores_tombstones(self) -> bool:
@@ -52,6 +55,7 @@ class HttpSink(Settings, Sink):
         return Batching(self.batch_records, self._batch_bytes, self.batch_wait_s)
 
     async def open(self) -> None:
+        await self._refuse_compacted(self.context.topics)
         self._endpoint = await self._opened.enter_async_context(aclosing(Endpoint(self, self.context)))
 
     async def close(self) -> None:
@@ -69,22 +73,30 @@ class HttpSink(Settings, Sink):
         )
 
     async def write(self, records: Sequence[Record]) -> None:
-        await self._watch_deletions(records)
+        if self._must_choose:
+            assert self.context.partition is not None
+            await self._refuse_compacted([topic := self.context.partition.topic])
+            if are_rows(records):
+                raise _needs_envelope(f"{topic} has the rows of a table")
+            if None in values_of(records):
+                raise _needs_envelope(f"{topic} has a tombstone")
         if self.format == "jsonl":
             await self._write_lines(records)
         else:
             await self._write_each(records)
 
-    async def _watch_deletions(self, records: Sequence[Record]) -> None:
-        if self.envelope:
-            await self.context.notices.withdraw(_SKIPPED_DELETIONS)
-        elif None in values_of(records):
-            await self.context.notices.post(
-                _SKIPPED_DELETIONS,
-                "a tombstone was skipped, because the sink sends only values: keys and deletions are left "
-                "out, so the receiver keeps rows that were deleted. To send both, set envelope = true, which "
-                "changes the requests' bodies, and reset the connector's offsets",
-            )
+    @property
+    def _must_choose(self) -> bool:
+        """Whether nobody has said what to do with deletions. Earlier releases chose to skip them."""
+        return self.envelope is None and not self.context.keeps_earlier_defaults
+
+    async def _refuse_compacted(self, topics: Sequence[str]) -> None:
+        for topic in sorted(set(topics) - self._uncompacted) if self._must_choose else ():
+            with suppress(UnknownTopicError):  # It is checked when it has records.
+                settings = await ClusterAdmin(self.context.client).describe_topic_settings(topic)
+                if "compact" in settings["cleanup_policy"].value:
+                    raise _needs_envelope(f"{topic} is compacted, so it holds a table")
+                self._uncompacted.add(topic)
 
     def _as_sent(self, records: Sequence[Record]) -> Sequence[Record]:
         return in_envelopes(records, self.key_format) if self.envelope else records
@@ -197,3 +209,10 @@ class HttpSink(Settings, Sink):
 
     def _retry_after_s(self, response: Response) -> float:
         return response.retry_after_s(self.context.client.clock.now_ms() / 1_000)
+
+
+def _needs_envelope(reason: str) -> Refused:
+    return Refused(
+        f"the topic {reason}, and requests with only values cannot tell the receiver of deletions. Set "
+        "envelope = true to send keys and deletions, or envelope = false to leave them out"
+    )

@@ -8,7 +8,7 @@ from contextlib import suppress
 import msgspec
 
 from streamkeep.connect import Record
-from streamkeep.connect.connectors.sql.rows import Entry, Table, is_quoted, split_fields, text_of
+from streamkeep.connect.connectors.sql.rows import Entry, Table, split_fields
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.datatypes.row_keys import key_columns, row_key
 
@@ -41,14 +41,12 @@ def wider_key(table: Table, entries: Sequence[Entry], settings: Settings) -> lis
     return []
 
 
-def has_quoted_key(table: Table, entries: Sequence[Entry], settings: Settings) -> bool:
-    """Return whether a record's key is in quotes that its value does not show to be part of the text."""
-    for _, key, fields in entries:
-        if key and key.startswith(b'"') and is_quoted(key, table, settings):
-            own = (value for name, value in (fields or {}).items() if table.column_of(name) == table.key[0])
-            if text_of(next(own, b"")).encode() != key:
-                return True
-    return False
+def in_quotes(table: Table, entries: Sequence[Entry]) -> list[Entry]:
+    """Return the entries whose row is named only by a key in quotes, if the key column can hold text."""
+    if len(table.key) != 1 or table.columns[table.key[0]].kind not in ("text", "untyped"):
+        return []
+    quoted = (each for each in entries if each.key and each.key.startswith(b'"'))
+    return [each for each in quoted if table.key[0] not in map(table.column_of, each.fields or ())]
 
 
 def _takes_whole_key(table: Table, settings: Settings) -> bool:

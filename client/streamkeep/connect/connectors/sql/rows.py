@@ -15,9 +15,12 @@ from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import published_types
+from streamkeep.datatypes.inference import is_typed_text
+from streamkeep.datatypes.row_keys import JSON_KEY_HEADER
 from streamkeep_common.settings.moments import TimeError
 
 _STRING_KINDS = {"text": "a string", "binary": "bytes"}
+_PLAIN_FORMATS = ("auto", "plain")
 
 Fields: TypeAlias = dict[str, bytes]
 """A record's fields by name. The values remain JSON text, so that numbers and documents keep every digit."""
@@ -95,13 +98,25 @@ def text_of(value: bytes) -> str:
     return _decode_string(value) if value.startswith(b'"') else value.decode()
 
 
-def parse(position: int, record: Record) -> Entry:
+def parse(position: int, record: Record, settings: Settings) -> Entry:
+    key = record.key
+    if key and key.startswith(b'"') and settings.key_format == "auto" and _has_json_quotes(key, record):
+        key = JsonKey(key)
     try:
-        return Entry(position, record.key, None if record.value is None else split_fields(record.value))
+        return Entry(position, key, None if record.value is None else split_fields(record.value))
     except _BAD_VALUE as error:
         raise Rejected(
             f"the value is not a JSON object: {error}{registry_hint(record.value)}", position
         ) from error
+
+
+def _has_json_quotes(key: bytes, record: Record) -> bool:
+    """Return whether the header or the contents show that a key in quotes is a JSON string."""
+    try:
+        text = _decode_string(key)
+    except _BAD_VALUE:
+        return False
+    return not isinstance(key, JsonKey) and (JSON_KEY_HEADER in record.headers or is_typed_text(text))
 
 
 def key_fields(
@@ -218,7 +233,7 @@ def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | 
             (value,) = split_fields(fields["payload"]).values() if "payload" in fields else fields.values()
             return (column.convert(value),)
         is_typed = (key.startswith(b'"') or column.kind == "untyped") and not isinstance(key, JsonKey)
-        if settings.key_format == "plain" and is_typed and not members:
+        if settings.key_format in _PLAIN_FORMATS and is_typed and not members:
             return (column.convert(key),)
     return None
 
@@ -264,7 +279,11 @@ def _check_null_key(table: Table, fields: Fields, missing: Sequence[str]) -> Non
 
 def is_quoted(key: bytes | None, table: Table, settings: Settings) -> bool:
     """Return whether a record key looks like a JSON string, and would be read together with its quotes."""
-    if not (key and key.startswith(b'"')) or isinstance(key, JsonKey) or settings.key_format != "plain":
+    if (
+        not (key and key.startswith(b'"'))
+        or isinstance(key, JsonKey)
+        or settings.key_format not in _PLAIN_FORMATS
+    ):
         return False
     return len(table.key) == 1 and table.columns[table.key[0]].kind != "json" and _is_json(key)
 

@@ -32,10 +32,11 @@ class Settings(RegistrySettings):
     key: list[str] | dict[str, list[str]] = field(default_factory=list)
     """The key columns: one list for all tables, or a list for each table name. The default is the table's
     primary key or, without one, its only `UNIQUE NULLS NOT DISTINCT` index."""
-    key_format: Literal["plain", "json", "value", "object"] = "plain"
+    key_format: Literal["auto", "plain", "json", "value", "object"] = "auto"
     """How record keys are encoded if the table has one key column. `plain` accepts `abc` or `{"id": "abc"}`.
     `json` accepts `"abc"` or `{"id": "abc"}`. `object` accepts only `{"id": "abc"}`. With `value`, the whole
-    key is stored, even if it is an object.
+    key is stored, even if it is an object. `auto` is `plain`, but removes quotes that are known to be JSON's,
+    and refuses others.
     """
     auto_create: bool = False
     """Create missing tables and add missing columns."""

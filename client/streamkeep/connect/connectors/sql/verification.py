@@ -119,7 +119,9 @@ class SinkTable(ComparedTable):
         """Return the key and hash of the table row that each record should produce. A record that the sink
         would reject gets a hash that matches no row, so that it is reported as a difference."""
         try:
-            return self._convert(records, [parse(index, each) for index, each in enumerate(records)])
+            return self._convert(
+                records, [parse(index, each, self._settings) for index, each in enumerate(records)]
+            )
         except Rejected:
             if len(records) == 1:
                 return [self._unwritable(records[0])]

@@ -29,7 +29,7 @@ from streamkeep.connect.connectors.sql.fitting import (
     unfilled_columns,
     with_written_names,
 )
-from streamkeep.connect.connectors.sql.keys import has_quoted_key, other_row_key, wider_key
+from streamkeep.connect.connectors.sql.keys import in_quotes, other_row_key, wider_key
 from streamkeep.connect.connectors.sql.mysql import MysqlDialect
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
@@ -41,6 +41,7 @@ from streamkeep.connect.connectors.sql.rows import (
     Run,
     Table,
     binary_key_hint,
+    is_quoted,
     key_fields,
     parse,
     plan_runs,
@@ -99,8 +100,8 @@ class Writer:
         self._rounded: set[tuple[str, str]] = set()
         """The tables and columns whose rounding has been reported."""
         self._unfilled: set[tuple[str, str, str]] = set()
-        self._settled_quotes: set[str] = set()
-        """The tables whose notice about quoted keys has been posted or withdrawn."""
+        self._without_quotes: set[str] = set()
+        """The tables that were found to have no key in quotes."""
         self._context = context
         self._begun: set[str] = set()
         """The tables that have existed, or whose topics the connector had read before this run."""
@@ -241,7 +242,11 @@ class Writer:
         topics = {
             topic for topic in {record.topic for record in records} if self._settings.table_of(topic) == name
         }
-        entries = [parse(index, record) for index, record in enumerate(records) if record.topic in topics]
+        entries = [
+            parse(index, record, self._settings)
+            for index, record in enumerate(records)
+            if record.topic in topics
+        ]
         table = self._look_up_target(connection, name)
         if self._settings.schema_registry:
             entries = self._fitted(name, table, entries, records)
@@ -255,7 +260,8 @@ class Writer:
         table = self._keyed(table)
         self._review(connection, table)
         self._notice_other_key(table, entries, records)
-        self._notice_quoted_key(table, entries)
+        if self._settings.key_format == "auto":
+            self._check_quotes(connection, table, in_quotes(table, entries), records)
         dialect = self._dialect(connection)
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
@@ -307,22 +313,32 @@ class Writer:
                 "Otherwise drop the column, or give every row the field, with None where it has no value"
             )
 
-    def _notice_quoted_key(self, table: Table, entries: Sequence[Entry]) -> None:
-        if table.name in self._settled_quotes:
+    def _check_quotes(
+        self, connection: sa.Connection, table: Table, quoted: Sequence[Entry], records: Sequence[Record]
+    ) -> None:
+        """Raise Refused if a key's quotes may be part of it, or if removing them would add second rows."""
+        for position, key, fields in quoted:
+            if fields is not None and is_quoted(key, table, self._settings):
+                record = records[position]
+                raise Refused(
+                    f"the key at offset {record.offset} of {record.topic} is in quotes. "
+                    f'Set key_format = "json" to store it in the table {table.name} without them, or '
+                    'key_format = "plain" if they belong to the key'
+                )
+        # Other keys are as the records have them, or were decoded by a schema, as in earlier releases.
+        loses_quotes = any(each.key is not records[each.position].key for each in quoted)
+        if not loses_quotes or table.name in self._without_quotes:
             return
-        if self._settings.key_format != "plain":
-            text = None
-        elif has_quoted_key(table, entries, self._settings):
-            text = (
-                f"records for the table {table.name} have keys in quotes, as Streams' `to` writes dates and "
-                "UUIDs. The quotes are read as part of the key, so they are stored with it, or its row or "
-                'deletion is rejected. Set key_format = "json" to remove them, and correct any keys that the '
-                'table has stored with quotes. If the quotes belong to the keys, set key_format = "value"'
+        column = sa.table(table.name, sa.column(table.key[0]), schema=self._settings.schema).c[0]
+        with without_timeout(connection):
+            stored = connection.scalar(sa.select(column).where(column.like('"%"')).limit(1))
+        if stored is not None:
+            raise Refused(
+                f"the table {table.name} has keys that were stored with their quotes, so keys without them "
+                f"would add second rows. Remove the quotes from its column {table.key[0]!r}, or set "
+                'key_format = "plain" to keep storing them'
             )
-        else:
-            return
-        self.notices[f"key_format:{table.name}"] = text
-        self._settled_quotes.add(table.name)
+        self._without_quotes.add(table.name)
 
     def _fitted(
         self, name: str, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
