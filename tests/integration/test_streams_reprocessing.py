@@ -207,7 +207,8 @@ def test_a_release_that_knows_no_lead_in_finds_offsets_that_it_refuses_until_the
         async with Client(shop.bootstrap) as client:
             copies = await OffsetCopies(client, shop.name).all(wait=True)
             group = await group_offsets(ClusterAdmin(client), shop.name)
-        return max((at.offset, copies[copy_key(each)].offset) for each, at in group.items())
+        inputs = [each for each in group if each.topic == shop.topic("orders")]
+        return max((group[each].offset, copies[copy_key(each)].offset) for each in inputs)
 
     sell(shop, 105, 115, 125, 145)
     shop.run(version, finish=False)
