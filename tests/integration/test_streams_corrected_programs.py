@@ -34,12 +34,12 @@ def test_a_corrected_type_names_the_skipped_rows_and_the_advice_brings_them_back
         shop.run(version, errors="skip")
     assert codes(caplog) == {"record-failed"}
     corrected = partial(version, value=float)
-    shop.run(corrected, errors="skip")
-    (step,) = re.findall(r"--step (\S+)`", caplog.text)
-    assert codes(caplog) == {"rows-skipped"}
+    with pytest.raises(TopologyError, match="lacks the updates") as refusal:
+        shop.build(corrected, errors="skip").run(shop.bootstrap)
+    (step,) = re.findall(r"--step (\S+)`", refusal.value.advice)
     shop.reset(step)
     shop.run(corrected, errors="skip")
-    assert dict(shop.read()) == rows and not codes(caplog)
+    assert dict(shop.read()) == rows and not codes(caplog) and not shop.accepted
 
 
 def test_a_row_that_fails_after_it_is_stored_is_recomputed_without_a_warning(shop, caplog):

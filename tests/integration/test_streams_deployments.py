@@ -26,6 +26,10 @@ def cluster():
         yield cluster
 
 
+def tokens(refusal):
+    return re.findall(r"--accept (\w+)", str(refusal))
+
+
 class Shop:
     """An application's topics. A version is a function that declares steps on the shop."""
 
@@ -68,13 +72,21 @@ class Shop:
         return self.app
 
     def run(self, version, *, finish=True, **options):
-        return self.build(version, **options).run(self.bootstrap, until="end", finish=finish)
+        """Run a version, and accept its changes. `accepted` then has the refusal that asked for that."""
+        app, self.accepted = self.build(version, **options), ""
+        try:
+            return app.run(self.bootstrap, until="end", finish=finish)
+        except TopologyError as refusal:
+            if not tokens(refusal):
+                raise
+            self.accepted = str(refusal)
+        return app.run(self.bootstrap, until="end", finish=finish, accept=tokens(self.accepted))
 
     @contextmanager
-    def running(self, version):
+    def running(self, version, **options):
         app = self.build(version)
         with ThreadPoolExecutor() as pool:
-            run = pool.submit(app.run, self.bootstrap)
+            run = pool.submit(app.run, self.bootstrap, **options)
             try:
                 app.wait_until_ready()
                 yield self.result
@@ -232,6 +244,8 @@ def test_a_new_join_of_tables_writes_each_result_once(shop, on):
 
 @pytest.mark.parametrize("on", [None, chr])
 def test_a_step_after_a_reset_join_counts_no_row_twice(shop, on, caplog):
+    caplog.set_level("INFO", "streamkeep.streams")
+
     def version(shop):
         orders, customers = tables(shop)
         orders.join(customers, pair, on=on, name="j").changes().count().to(shop.out)
@@ -281,7 +295,7 @@ def test_only_a_changed_program_computes_its_stored_rows_again(shop, kind, monke
         earlier_release.setattr("streamkeep.streams.engine.task.Task.set_digests", lambda *_: None)
         assert run(0) == (1, 1)
     assert [run(extra) for extra in (0, 0, 10, 10)] == [(1, 1), (1, 1), (14, 2), (14, 2)]
-    assert caplog.text.count("before an upgrade") == 1
+    assert "[earlier-release]" not in caplog.text
 
 
 def test_a_table_that_is_added_again_outlives_its_expired_offset(shop, caplog):
@@ -373,7 +387,7 @@ def test_a_nested_field_is_refused_beside_old_processes(shop):
         shop.build(folding("x")).run(shop.bootstrap)
 
 
-def test_added_aggregates_start_from_now_and_the_others_keep_their_values(shop, caplog):
+def test_added_aggregates_start_from_now_and_the_others_keep_their_values(shop):
     def version(shop):
         orders = shop.orders().key_by(lambda _: "k")
         orders.window(tumbling("1h"), emit="updates", grace="0s").agg(**aggregates).map(
@@ -382,15 +396,18 @@ def test_added_aggregates_start_from_now_and_the_others_keep_their_values(shop, 
         (table := orders.agg(**aggregates)).to(shop.out)
         return table
 
-    aggregates = {}
+    aggregates, accepted = {}, ""
     for name, aggregate in {"n": count(), "a": total(), "z": total()}.items():
         aggregates[name] = aggregate
         shop.send("orders", 1, a=10)
         shop.run(version, finish=False)
+        accepted += shop.accepted
     assert dict(shop.read()) == dict(shop.read("other")) == {"k": {"n": 3, "a": 20, "z": 10}}
-    assert Counter(re.findall(r"aggregate '(\w)' .* starts from now", caplog.text)) == {"a": 2, "z": 2}
+    assert Counter(re.findall(r"aggregate '(\w)' .* starts from now", accepted)) == {"a": 2, "z": 2}
     aggregates["b"] = count()
-    with shop.running(version) as table:
+    with pytest.raises(TopologyError) as refusal:
+        shop.build(version).run(shop.bootstrap)
+    with shop.running(version, accept=tokens(refusal.value)) as table:
         assert table.get("k") == {"n": 3, "a": 20, "z": 10, "b": 0}
     del aggregates["b"]
     shop.send("orders", 1, a=10)
@@ -447,7 +464,8 @@ def test_an_interrupted_reset_to_a_time_must_be_repeated(shop, monkeypatch, call
     assert shop.read() == [("a", 1), ("a", 2), ("a", 2)]
 
 
-def test_a_new_window_step_says_that_its_corrections_are_partial(shop, caplog):
+def test_a_new_window_step_says_that_its_corrections_are_partial(shop):
+    shop.send("orders", a=1)
     shop.run(Shop.orders)
     shop.run(lambda it: it.orders().window(tumbling("1h"), allowed_lateness="1d").count())
-    assert "corrections of earlier windows" in caplog.text
+    assert "corrections of earlier windows" in shop.accepted

@@ -1,11 +1,10 @@
-"""Rows reach their readers, also across a reset, and an output whose topic does not suit it is named."""
+"""Rows reach their readers, also across a reset."""
 
 from datetime import UTC, date, datetime
 
 import pytest
 from msgspec import ValidationError
 
-from streamkeep.blocking import Admin
 from streamkeep.streams import App, TopologyError, View, count, tumbling
 from tests.integration.test_streams_deployments import cluster, shop
 
@@ -55,32 +54,6 @@ def test_a_view_has_each_window(shop, caplog):
         ("a", datetime(1970, 1, 1, it, tzinfo=UTC)) for it in (1, 2)
     }
     assert "topic alter" not in caplog.text
-
-
-@pytest.mark.parametrize(
-    ("version", "policy", "codes"),
-    [
-        (lambda it: groups(it).to(it.out), "delete", ["output-not-compacted"]),
-        (lambda it: groups(it).to_rows(it.out, key="a"), "compact,delete", ["output-not-compacted"]),
-        (lambda it: groups(it).to(it.out), "compact", []),
-        (lambda it: groups(it).changes().to(it.out), "delete", []),
-        (lambda it: hours(it).map(str).to(it.out), "compact", ["windows-erased"]),
-        (lambda it: hours(it).key_by(str).to(it.out), "compact", []),
-        (lambda it: hours(it).to_rows(it.out, key="a"), "delete", []),
-        (lambda it: hours(it, emit="updates").to_rows(it.out, key="a"), "delete", ["output-not-compacted"]),
-    ],
-)
-def test_a_topic_that_would_erase_or_expire_results_causes_a_warning(shop, caplog, version, policy, codes):
-    with Admin(shop.bootstrap) as admin:
-        admin.create_topic(shop.out, partitions=1, settings={"cleanup_policy": policy})
-    shop.run(version)
-    assert [each.code for each in caplog.records if hasattr(each, "code")] == codes
-
-
-def test_a_topic_that_gets_results_in_another_form_causes_a_warning(shop, caplog):
-    shop.run(lambda it: groups(it).to(it.out))
-    shop.run(lambda it: groups(it).to_rows(it.out, key="a"))
-    assert "[output-form-changed]" in caplog.text
 
 
 def test_a_view_names_the_key_that_its_type_does_not_fit(shop):

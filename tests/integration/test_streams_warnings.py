@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from streamkeep import Client, TopicPartition
-from streamkeep.blocking import Admin, Producer
+from streamkeep.blocking import Admin
 from streamkeep.streams import TopologyError, session, tumbling
 from streamkeep.streams.runtime.state_marks import has_records
 from streamkeep.streams.runtime.worker import Worker
@@ -29,27 +29,6 @@ def cluster():
 def alter(shop, topic, **settings):
     with Admin(shop.bootstrap) as admin:
         admin.alter_topic_settings(shop.topic(topic), set=settings)
-
-
-def capture(shop, topic, op, committed_ms):
-    with Producer(shop.bootstrap) as producer:
-        headers = [("op", op), ("committed_ms", b"%d" % committed_ms)]
-        producer.send(shop.topic(topic), b"1", key=b"a", headers=headers)
-
-
-@pytest.mark.parametrize("first", [b"r", b"c"])
-def test_only_a_second_copy_that_feeds_an_aggregate_is_announced(shop, caplog, first):
-    def version(shop):
-        shop.orders().left_join(shop.table(), lambda *_: 1).count(name="sums")
-
-    for run in range(2):
-        capture(shop, "orders", first, 1)
-        capture(shop, "customers", b"r", run)
-        shop.run(version)
-    assert "another copy" not in caplog.text
-    capture(shop, "orders", b"r", 2)
-    shop.run(version)
-    assert "from offset 2 on" in caplog.text and "count its rows again: sums" in caplog.text
 
 
 @pytest.mark.parametrize("is_merged", [False, True])

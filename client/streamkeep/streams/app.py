@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -24,12 +24,14 @@ from streamkeep.streams.memory_run import MemoryRun
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.null_keys import with_null_key
 from streamkeep.streams.options import Guarantee, Options, StoreKind
+from streamkeep.streams.refusals import refusing_together
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.run import Run
 from streamkeep.streams.times import END_OF_TIME, Duration, Instant, duration_ms, instant_ms
 from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.output_checks import check_outputs
 from streamkeep.streams.topology.planner import plan
 from streamkeep_common.topics import check_topic_name
 
@@ -177,6 +179,7 @@ class App:
         finish: bool = True,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
+        accept: str | Iterable[str] = (),
     ) -> Metrics:
         """Run the application in this thread until `stop`, Ctrl-C or SIGTERM, then commit and return the
         metrics.
@@ -188,6 +191,9 @@ class App:
         Add `finish=False` if more input will follow, as for a scheduled run. Windows, joins and timers whose
         time has not come are then left for the next run.
 
+        A change of the program whose results would differ from those of a fresh run is refused, with a
+        token. Pass that as `accept` to go on. It accepts those changes once, and no later ones.
+
         Raises TopologyError, ProcessingError, StateError, or the SDK's errors. If the cluster becomes
         unavailable after the start, the application waits for it. `tls` and `credentials` are the same as for
         `streamkeep.Client`.
@@ -196,8 +202,15 @@ class App:
             raise ValueError(f"until must be 'end' or None, not {until!r}")
         if not finish and until is None:
             raise ValueError("finish=False needs until='end'; no other run closes its windows early")
+        accepted = frozenset([accept] if isinstance(accept, str) else accept)
         client = Client(bootstrap, tls=tls, credentials=credentials)
-        run = Run(self._graph, replace(self._options, finishes=finish), client, self._stopping, self._state)
+        run = Run(
+            self._graph,
+            replace(self._options, accepted=accepted, finishes=finish),
+            client,
+            self._stopping,
+            self._state,
+        )
         with self._running(self._state):
             self._metrics = run.metrics
             try:
@@ -240,6 +253,8 @@ class App:
         `partitions` is one partition count for all source topics, or a count for each topic by name. `now` is
         the simulated wall-clock time, against which `max_clock_skew` is measured. Without `now`, no timestamp
         counts as being in the future, and the results of wall-clock timers are dated from the latest record.
+
+        Raises TopologyError for the faults that `run` would find in the program itself.
         """
         counts = {
             topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1)
@@ -247,7 +262,9 @@ class App:
         }
         if min(counts.values(), default=1) < 1:
             raise ValueError("partitions must be at least 1")
-        layout = Layout(plan(self._graph, partitions=counts), counts)
+        graph = plan(self._graph, partitions=counts)
+        with refusing_together([*graph.refusals, *check_outputs(graph, {})]):
+            layout = Layout(graph, counts)
         run = MemoryRun(layout, self._options, END_OF_TIME if now is None else instant_ms(now))
         with closing(run), self._running(run):
             yield Driver(run, self._sources)
@@ -268,6 +285,7 @@ class App:
             raise ValueError(f"an application cannot read its own dead-letter topic '{topic}'")
         step = Step(Role.SOURCE, "read", topic, (), key_codec(key), source_codec(value), Source, time, topic)
         self._sources[topic] = step
+        self._graph.source_lines[topic] = step.declared_at
         return step
 
     @contextmanager

@@ -38,6 +38,8 @@ class Options:
     stop_timeout_ms: int | None = None
     finishes: bool = True
     """The argument `finish` of `App.run`."""
+    accepted: frozenset[str] = frozenset()
+    """The argument `accept` of `App.run`."""
 
     def __post_init__(self) -> None:
         check_topic_name(self.name)

@@ -2,7 +2,7 @@
 
 A check does not raise. It makes a `Refusal`, with the `declared_at` of the step that must change:
 
-- If the graph alone shows the fault, append it to `refusals` in the planner. `App.run`,
+- If the graph alone shows the fault, append it to `Graph.refusals`, in the DSL or in the planner. `App.run`,
   `App.test` and `streamctl streams check` then all refuse the program.
 - If it takes the topics or the stored state, add it to the list that `refusing_together` yields in
   `plan_deployment`.

@@ -60,26 +60,7 @@ class WarningCode(StrEnum):
     the application, and name it in the topic's [`retain_for`](retention.md).
     """
 
-    SECOND_COPY = "second-copy"
-    """Records with the header `op=r` follow earlier ones, as after `connect recopy`, and feed an aggregate,
-    window or process. Aggregate a table with `group_by`.
-    """
-
-    ENDLESS_RETENTION = "endless-retention"
-    """A topic's `retain_for` names an application that commits no offsets for it."""
-
     # --- Outputs ---
-
-    OUTPUT_NOT_COMPACTED = "output-not-compacted"
-    """A topic keeps the earlier versions of its rows, or deletes a table's unchanged rows by age or size."""
-
-    WINDOWS_ERASED = "windows-erased"
-    """`to` writes windows to a compacted topic, which keeps only the latest window of each key."""
-
-    OUTPUT_FORM_CHANGED = "output-form-changed"
-    """A topic has results from both `to` and [`to_rows`](streams-semantics.md#results-as-rows), or with other
-    key columns.
-    """
 
     RESULTS_TOO_OLD = "results-too-old"
     """Results are already older than a `retention_ms` that is set on their topic."""
@@ -92,36 +73,21 @@ class WarningCode(StrEnum):
 
     # --- Changes of the program, and resets ---
 
-    STARTS_EMPTY = "starts-empty"
-    """A step, an aggregate, a field or an output lacks the earlier records."""
-
     NOT_RECOMPUTED = "not-recomputed"
     """Earlier results stay as [an earlier program](streams-semantics.md#changed-functions) computed them."""
 
     RECOMPUTATION_FAILED = "recomputation-failed"
     """A stored row fails in the changed program, and keeps its earlier result."""
 
-    ROWS_SKIPPED = "rows-skipped"
-    """A change depends on a table that has [skipped updates](streams-semantics.md#errors)."""
-
-    ROWS_RECOUNTED = "rows-recounted"
-    """A step takes recomputed rows for new events."""
-
-    PRESENT_ROWS_JOINED = "present-rows-joined"
-    """A new join gives older records the present values of its table."""
-
-    WINDOWS_OMITTED = "windows-omitted"
-    """Some windows are not emitted or corrected after a [reset to a
-    time](streams-semantics.md#reprocessing-from-a-time).
-    """
-
     # --- Processes ---
 
     SLOW_CALL = "slow-call"
     """A call of `map_async` has not returned for a long time."""
 
-    KEY_ELSEWHERE = "key-elsewhere"
-    """A query asked for a key whose task runs in another process."""
+    EARLIER_RELEASE = "earlier-release"
+    """An earlier release, or another version of Python, has computed a step's rows. So
+    [nothing tells](streams-semantics.md#how-changes-are-detected) whether its functions have changed since.
+    """
 
     RESUMING = "resuming"
     """A process has lost its tasks or its transaction, and resumes from its last commit."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError
@@ -14,10 +16,11 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
 
 
-async def check_program(cluster: Cluster, app: App, *, after_stop: bool) -> Plan:
+async def check_program(cluster: Cluster, app: App, *, after_stop: bool, accept: Iterable[str] = ()) -> Plan:
     """Return what deploying the program would do, or raise its refusal."""
+    options = replace(app._options, accepted=frozenset(accept))
     try:
-        planned = await check_deployment(cluster.client, app._graph, app._options)
+        planned = await check_deployment(cluster.client, app._graph, options)
     except TopologyError as error:  # Unlike other errors, it has a line for each refusal.
         raise CommandError(escape_text(str(error))) from error
     if not after_stop:

@@ -36,6 +36,12 @@ if TYPE_CHECKING:
     from streamkeep.streams.topology.about import About
 
 app_argument = click.argument("target", metavar="APP", shell_complete=complete_group)
+accept_option = click.option(
+    "--accept",
+    multiple=True,
+    metavar="TOKEN",
+    help="Accept the changes for which a refusal has named this token.",
+)
 
 
 def _listen_address(_context: click.Context, _option: click.Parameter, text: str) -> str:
@@ -82,6 +88,7 @@ def streams() -> None:
     callback=Milliseconds(365 * 86_400_000, minimum_ms=1),
     help="Fail /healthz when a task has not committed its work for this long.",
 )
+@accept_option
 @cluster_options
 @pass_invocation
 def run(
@@ -94,6 +101,7 @@ def run(
     no_finish: bool,
     metrics_listen: str,
     stall_timeout_ms: int,
+    accept: tuple[str, ...],
 ) -> None:
     """Run an application until Ctrl-C or SIGTERM, which commit first.
 
@@ -123,7 +131,7 @@ def run(
 
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Fail fast if there is no cluster.
     bootstrap, security = find_target(invocation).bootstrap, security_of(invocation)
-    job = Job(target, bootstrap, security, until, invocation.debug, not no_finish)
+    job = Job(target, bootstrap, security, until, invocation.debug, not no_finish, accept=accept)
     runner = app if processes == 1 else Pool(job, processes)
     ready = runner.is_ready if isinstance(runner, Pool) else partial(is_ready, app)
     port = monitored(app.name, runner.metrics, ready, metrics_listen, stall_timeout_ms)
@@ -149,9 +157,10 @@ def _show_totals(invocation: Invocation, app: str, metrics: Metrics) -> None:
 @streams.command()
 @click.argument("target", metavar="MODULE:APP")
 @click.option("--after-stop", is_flag=True, help="Assume that the running processes are stopped first.")
+@accept_option
 @cluster_options
 @pass_invocation
-def check(invocation: Invocation, /, *, target: str, after_stop: bool) -> None:
+def check(invocation: Invocation, /, *, target: str, after_stop: bool, accept: tuple[str, ...]) -> None:
     """Show what deploying a program would do, without changing anything.
 
     \b
@@ -159,13 +168,14 @@ def check(invocation: Invocation, /, *, target: str, after_stop: bool) -> None:
     streamctl streams check shop:app --after-stop    before one that stops the old version
 
     The exit code is 1 if the program would be refused. A change is not exact if its results can differ from
-    those of a fresh run. The program's functions are not called, and stored values are not decoded.
+    those of a fresh run, and then usually needs --accept. The program's functions are not called, and stored
+    values are not decoded.
     """
     app = load_app(target)
     from streamctl.commands.streams.checking import check_program
     from streamctl.connection import ask
 
-    plan = ask(invocation, lambda cluster: check_program(cluster, app, after_stop=after_stop))
+    plan = ask(invocation, lambda cluster: check_program(cluster, app, after_stop=after_stop, accept=accept))
     changes = [{"change": each.text, "exact": each.is_exact, "code": each.code} for each in plan.changes]
     if changes or invocation.is_data:
         table = Table(("EXACT", "CHANGE"), [("yes" if it.is_exact else "no", str(it)) for it in plan.changes])

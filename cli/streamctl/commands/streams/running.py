@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Literal
@@ -40,6 +40,7 @@ class Job:
     until: Literal["end"] | None
     is_debug: bool
     finish: bool = True
+    accept: Sequence[str] = ()
 
     def run(self, app: App) -> Metrics:
         """Run the application and return its metrics. If the user's code raises, print its traceback too."""
@@ -49,6 +50,7 @@ class Job:
                     self.bootstrap,
                     until=self.until,
                     finish=self.finish,
+                    accept=self.accept,
                     tls=self.security.tls,
                     credentials=self.security.credentials,
                 )

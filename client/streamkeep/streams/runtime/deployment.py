@@ -225,7 +225,6 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
         _log_change(graph.app, change)
     if current != plan.stored:
         await registry.record(current)
-    await _warn_of_endless_retention(admin, graph)
     await retention.load(admin, sorted(graph.output_topics))
     filling, placements = plan_filling(graph, current), Placements(current.key_forms)
     return Deployment(
@@ -252,21 +251,6 @@ def _log_change(app: str, change: Change) -> None:
         _logger.info("'%s': %s", app, change.text)
     else:
         warn(_logger, change.code, "'%s': %s", app, change.text)
-
-
-async def _warn_of_endless_retention(admin: ClusterAdmin, graph: Graph) -> None:
-    unread = graph.global_topics.keys() - {each.topic for each in graph.steps if each.role is Role.SOURCE}
-    for topic in await admin.describe_topics(sorted(unread)) if unread else ():
-        if graph.app in retained_for({each.name: each.value for each in topic.settings}):
-            warn(
-                _logger,
-                WarningCode.ENDLESS_RETENTION,
-                "topic '%s' keeps its expired records and tombstones forever, because its retain_for names "
-                "'%s', which commits no offsets for a table with everywhere=True. Remove that name: such a "
-                "table is read whole at each start.",
-                topic.name,
-                graph.app,
-            )
 
 
 def keep_formats(graph: Graph, recorded: About) -> None:
@@ -325,7 +309,8 @@ async def _written_topics(admin: ClusterAdmin, layout: Layout) -> dict[str, dict
     """Return the settings with which to create each changelog, repartition and output topic."""
     results = await _output_topic_settings(admin, layout)
     topics = {}
-    for step in layout.graph.steps:
+    # Of several outputs to one topic, a table decides its settings, and otherwise the rows of windows do.
+    for step in sorted(layout.graph.steps, key=lambda each: (each.is_table, each.operator is RowSink)):
         if step.role in STATEFUL:
             topics[step.topic] = _CHANGELOG
         elif step.role is Role.SEND:

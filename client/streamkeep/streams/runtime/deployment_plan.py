@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from dataclasses import dataclass, replace
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
@@ -11,13 +11,13 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.offset_metadata import metadata_of
 from streamkeep.streams.engine.reducers import FoldReducer
-from streamkeep.streams.engine.step import STATEFUL, Role, Step
-from streamkeep.streams.errors import StateError, TopologyError
+from streamkeep.streams.engine.step import STATEFUL, Role
+from streamkeep.streams.errors import Refusal, StateError, TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.refusals import refusing_together
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
-from streamkeep.streams.runtime.fill_plan import plan_filling
+from streamkeep.streams.runtime.fill_plan import plan_filling, program_digest
 from streamkeep.streams.runtime.input_gaps import (
     check_reset,
     find_lead_in_starts,
@@ -46,6 +46,7 @@ from streamkeep.streams.topology.changes import (
     time_text,
 )
 from streamkeep.streams.topology.code_changes import describe_code_changes
+from streamkeep.streams.topology.consent import ask_consent
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep.streams.topology.output_checks import Cleanup, check_forms, check_outputs
@@ -57,9 +58,9 @@ from streamkeep.streams.topology.reset_plan import (
     describe_recreated_tables,
     describe_unchecked_windows,
 )
-from streamkeep.streams.topology.skipped_rows import incomplete_tables, with_skipped_rows
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.clock import Clock
+from streamkeep_common.settings.topic import retained_for
 from streamkeep_common.topics import offsets_topic
 
 _DEAD_MEMBER_S = 0.5
@@ -81,19 +82,18 @@ class Plan:
     """Warnings of the records that the inputs have lost, and that the deployment needs."""
     renewed: Collection[str] = ()
     """The internal topics of the steps that were redefined while they were empty, and so start anew."""
-    has_read: bool = True
-    """False if steps are renewed before the application has got past any record."""
-    incomplete_tables: Mapping[Step, bool] = field(default_factory=dict)
+    read: Collection[str] = ()
+    """The topics in which the application has got past any record, if its steps or outputs change."""
     code_changes: Sequence[Change] = ()
     output_warnings: Sequence[Change] = ()
 
     @property
     def changes(self) -> list[Change]:
-        stored = self.stored if self.has_read else None
-        changes = describe_changes(self.layout, stored, self.current, self.existing, self.renewed)
-        changes += self.code_changes
-        changes = with_skipped_rows(self.layout.graph.app, changes, self.incomplete_tables)
-        return [*changes, *self.output_warnings, *self.gaps]
+        stored = None if self.renewed and not self.read else self.stored
+        changes = describe_changes(
+            self.layout, stored, self.current, self.existing, self.renewed, read=self.read
+        )
+        return [*changes, *self.code_changes, *self.output_warnings, *self.gaps]
 
     @property
     def changed_steps(self) -> list[str]:
@@ -121,17 +121,23 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
     named = list(filter(None, [*named, registry.topic, offsets_topic(graph.app), options.dead_letter_topic]))
     existing = await partition_counts(admin, named + recorded)
     looked_up = (topic for topic in graph.global_topics if topic not in graph.output_topics)
-    with refusing_together(()):
+    with refusing_together(graph.refusals) as refusals:
+        refusals.extend(await _check_topic_settings(admin, graph, existing))
         await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)
         layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})
         current = about(layout)
-        current.dead_letters = options.dead_letter_topic
+        current.dead_letters, current.code = options.dead_letter_topic, program_digest(graph)
         if stored is None:
             await _check_never_ran(admin, registry, graph)
             plan = Plan(layout, stored, current, named, existing)
         else:
-            plan = await _succeeding(client, Plan(layout, stored, current, named, existing), stored)
-    plan = replace(plan, gaps=await _input_gaps(client, plan))
+            plan = Plan(layout, stored, current, named, existing)
+            refusals.extend(check_forms(graph, await _reformed_outputs(client, plan, stored)))
+            plan = await _succeeding(client, plan, stored)
+        plan = replace(plan, gaps=await _input_gaps(client, plan))
+        if stored is not None:
+            asked, plan.current.accepted = ask_consent(graph.app, stored, plan.changes, options.accepted)
+            refusals.extend(asked)
     return replace(plan, output_warnings=await _output_warnings(client, plan))
 
 
@@ -152,18 +158,44 @@ async def _succeeding(client: Client, plan: Plan, stored: About) -> Plan:
     return await _with_progress(client, plan, without_topics(stored, renewed))
 
 
+async def _check_topic_settings(admin: ClusterAdmin, graph: Graph, existing: Container[str]) -> list[Refusal]:
+    only_loaded = graph.global_topics.keys() - {it.topic for it in graph.steps if it.role is Role.SOURCE}
+    cleanups, refusals = {}, []
+    for topic in sorted(each for each in graph.output_topics | only_loaded if each in existing):
+        settings = {name: each.value for name, each in (await admin.describe_topic_settings(topic)).items()}
+        limits = (int(settings[name]) for name in ("retention_ms", "retention_bytes"))
+        cleanups[topic] = Cleanup(settings["cleanup_policy"], *limits)
+        if topic in only_loaded and graph.app in (readers := retained_for(settings)):
+            others = ",".join(sorted(set(readers) - {graph.app}))
+            refusals.append(
+                Refusal(
+                    f"topic '{topic}' would keep its expired records and tombstones forever, because its "
+                    f"retain_for names '{graph.app}', which commits no offsets for a table with "
+                    "everywhere=True",
+                    "Such a table is read whole at each start, so run "
+                    f"`streamctl topic alter {topic} --set retain_for={others}`.",
+                    graph.source_lines[topic],
+                )
+            )
+    return [*check_outputs(graph, cleanups), *refusals]
+
+
+async def _reformed_outputs(client: Client, plan: Plan, stored: About) -> list[str]:
+    """Return the outputs that have had records, of those whose form the program changes."""
+    records, forms = StoredRecords(client, plan.layout.graph.app, plan.existing), plan.current.row_outputs
+    changed = (
+        it for it in stored.sinks if it in plan.existing and stored.row_outputs.get(it) != forms.get(it)
+    )
+    return [topic for topic in changed if any((await records.ends(topic)).values())]
+
+
 async def _output_warnings(client: Client, plan: Plan) -> list[Change]:
-    admin, graph, cleanups = ClusterAdmin(client), plan.layout.graph, {}
-    for topic in sorted(graph.output_topics.intersection(plan.existing)):
-        settings = await admin.describe_topic_settings(topic)
-        limits = (int(settings[name].value) for name in ("retention_ms", "retention_bytes"))
-        cleanups[topic] = Cleanup(settings["cleanup_policy"].value, *limits)
-    warnings = [*check_outputs(graph, cleanups), *check_forms(plan.stored, plan.current, cleanups)]
+    graph = plan.layout.graph
     records = StoredRecords(client, graph.app, plan.existing)
     filled = filled_outputs(plan.layout, plan.stored) if plan.stored else []
     known = plan.current.output_origins
     origins = await origin_ids(client, (topic for topic in known if topic in plan.existing))
-    warnings += (describe_deleted_output(it) for it, each in known.items() if origins.get(it) != each.latest)
+    warnings = [describe_deleted_output(it) for it, each in known.items() if origins.get(it) != each.latest]
     return warnings + [
         describe_used_output(it) for it in filled if any((await records.ends(it.topic)).values())
     ]
@@ -206,7 +238,9 @@ async def _with_progress(client: Client, plan: Plan, kept: About) -> Plan:
     graph = plan.layout.graph
     filling = plan_filling(graph, plan.current)
     is_needed = filling.digests or filling.results or filling.table_types or plan.renewed
-    if not is_needed or offsets_topic(graph.app) not in plan.existing:
+    if kept.reprocessing is not None:  # The records before its time count as read.
+        plan = replace(plan, read=kept.reprocessing.topics)
+    if not (is_needed or plan.needs_stop) or offsets_topic(graph.app) not in plan.existing:
         return plan
     # An open transaction of a killed process must not delay the start, so the copies may be a little old.
     copies = await offset_copies.OffsetCopies(client, graph.app).all(wait=False)
@@ -218,12 +252,11 @@ async def _with_progress(client: Client, plan: Plan, kept: About) -> Plan:
     }
     offsets |= await state_marks.group_offsets(ClusterAdmin(client), graph.app)
     committed = {each: metadata_of(at) for each, at in offsets.items()}
-    has_read = any(at.offset for each, at in offsets.items() if each.topic in kept.sources)
+    read = {each.topic for each, at in offsets.items() if at.offset and each.topic in plan.current.sources}
     return replace(
         plan,
-        has_read=has_read or not plan.renewed or kept.reprocessing is not None,
-        incomplete_tables=incomplete_tables(plan.layout, kept, filling.table_types, committed),
-        code_changes=describe_code_changes(plan.layout, kept, filling, committed),
+        read=read.union(plan.read),
+        code_changes=describe_code_changes(plan.layout, kept, plan.current.code, filling, committed),
     )
 
 

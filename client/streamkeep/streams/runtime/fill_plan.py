@@ -47,6 +47,25 @@ def plan_filling(graph: Graph, about: About) -> FillPlan:
     )
 
 
+def program_digest(graph: Graph) -> str:
+    """Identify all code that a `FillPlan` follows, in the same way at each start of one program."""
+    parts: list[object] = []
+    for step in graph.steps:
+        parts += _definition(step) if step.is_table else _version(step)
+        if step.role is Role.TABLE:
+            parts.append(_types_digest(step))
+        elif step.role is Role.FOREIGN_KEY:
+            parts.append(step.config.on)
+        elif step.operator is GroupRows:
+            parts += _grouping(step)
+    return f"{BYTECODE} {_results_digest(parts)}"
+
+
+def _grouping(step: Step) -> list[object]:
+    listed = (part for each in step.config.listings for part in _format(each.codec))
+    return [*step.config.definition, *_shape(step.config.key.type), *listed]
+
+
 def _rows_digest(step: Step, about: About) -> str:
     """Identify the program that computes the rows which a step copies from its tables."""
     inputs = step.inputs[1:] if step.role is Role.LOOKUP else step.inputs
@@ -55,8 +74,7 @@ def _rows_digest(step: Step, about: About) -> str:
     if about.internal[step.topic].has_computed_rows:
         parts += [part for each in tables for part in _definition(each)]
     if step.operator is GroupRows:
-        parts += [*step.config.definition, *_shape(step.config.key.type)]
-        parts += [part for each in step.config.listings for part in _format(each.codec)]
+        parts += _grouping(step)
     return code_digest([step.name, *parts, *_version(step)])
 
 

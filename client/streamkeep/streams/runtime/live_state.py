@@ -13,14 +13,15 @@ from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.errors import NotOwnerError, NotReadyError, TopologyError
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
-from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.client_log import get_logger
 
-_logger = get_logger(__name__)
 T = TypeVar("T")
 
 QUERY_TIMEOUT_S = 30.0
+_WITHOUT_ADDRESS = (
+    "Give each process App(address=...) and ask the one that table.owner(key) names, or write the table to a "
+    "topic and read that with a View."
+)
 
 
 class Owners(Protocol):
@@ -68,7 +69,6 @@ class LiveState(Queries):
         self._runner: tuple[int, int] | None = None
         """The ids of the process and the thread that are in `App.run`, or None if it is not running."""
         self._ended_runs = 0
-        self._warned: set[str] = set()
         self._failure: BaseException | None = None
 
     @contextmanager
@@ -119,26 +119,10 @@ class LiveState(Queries):
                     answer = find(self._published.tasks)
             else:
                 self._wait_while_running(why_not_ready)
-            if answer is None and self._address is not None:
+            if answer is None and self.directory is not None and topic not in self.global_tables:
                 self.check_placement(topic)
                 self._check_is_here(topic, self.partition_of(topic, key))
-            elif answer is None and topic not in self._warned:
-                self._warn_if_elsewhere(topic, key)
         return answer
-
-    def _warn_if_elsewhere(self, topic: str, key: bytes) -> None:
-        if self.directory is None or topic in self.global_tables:
-            return
-        partition = self.directory.hash_of(topic, key) % self.directory.topic_partitions[topic]
-        if not self._is_here(topic, partition):
-            self._warned.add(topic)
-            warn(
-                _logger,
-                WarningCode.KEY_ELSEWHERE,
-                "a query of '%s' found nothing for a key whose task runs in another process. Give each "
-                "process an address and ask the key's owner, or write the table to a topic and read a View.",
-                topic,
-            )
 
     def check_placement(self, topic: str) -> None:
         with self.lock:
@@ -192,7 +176,8 @@ class LiveState(Queries):
     def _check_is_here(self, topic: str, partition: int) -> None:
         if not self._is_here(topic, partition):
             raise NotOwnerError(
-                f"the task for {TopicPartition(topic, partition)} does not run in this process"
+                f"the task for {TopicPartition(topic, partition)} does not run in this process",
+                advice="" if self._address else _WITHOUT_ADDRESS,
             )
 
     def _wait_while_running(self, why_not_ready: Callable[[], str | None]) -> None:

@@ -138,6 +138,8 @@ class Registry:
         await self._check_none_hidden(topics)
         if not validate_only:
             await note_results(self._client, self.app, about, steps)
+            dropped = steps or [each.step for each in about.internal.values()]
+            about = replace(about, reset_steps=sorted({*about.reset_steps, *dropped}))
             if steps:
                 await self.delete_topics(topics)
                 kept = {topic: each for topic, each in about.internal.items() if topic not in topics}

@@ -1,4 +1,4 @@
-"""Warns of source topics that make results wrong: by tombstones that expired unread, or by a second copy.
+"""Warns of a source topic whose tombstones expired unread, and stops before a second copy is counted.
 
 What it knows of a partition is committed in the metadata of that partition's offset.
 """
@@ -19,9 +19,11 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
-from streamkeep.streams.engine.reach import repeating_topics
-from streamkeep.streams.engine.step import Role
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.errors import Refusal
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.runtime.polling import Polled
+from streamkeep.streams.topology.consent import how_to_accept, token_for
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
@@ -37,6 +39,16 @@ _COPIED = ("op", b"r")
 _COUNTING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS)
 
 
+def _unexamined_topics(step: Step) -> set[str]:
+    """Return the topics whose repeated records reach a step, unless the program looks at their headers."""
+    if step.role is Role.SOURCE:
+        return {step.topic}
+    if step.role is Role.GROUP or step.action == "records":  # A group emits only results that have changed.
+        return set()
+    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
+    return set().union(*map(_unexamined_topics, inputs))
+
+
 class SourceWatch:
     """Follows the source partitions of one session. All its methods run on the event loop."""
 
@@ -45,11 +57,11 @@ class SourceWatch:
         self._app = graph.app
         self._environment = environment
         self._tables = {each.topic for each in graph.steps if each.role is Role.SOURCE and each.is_table}
-        self._counting: dict[str, list[str]] = {}
+        self._counting: dict[str, list[Step]] = {}
         """For each topic, the steps that count a row again when it is sent again."""
         for step in (each for each in graph.steps if each.role in _COUNTING):
-            for topic in repeating_topics(step):
-                self._counting.setdefault(topic, []).append(step.name)
+            for topic in _unexamined_topics(step):
+                self._counting.setdefault(topic, []).append(step)
         self._deletions: dict[TopicPartition, DeletionWatch] = {}
         self._snapshots: dict[TopicPartition, int] = {}
         """It has only the partitions of which records have been read."""
@@ -126,20 +138,22 @@ class SourceWatch:
             if _COPIED in headers:
                 snapshot = crc32(dict(headers).get("committed_ms") or b"unknown")
                 if snapshot != self._snapshots.get(name, 0 if index else snapshot):
-                    self._warn_of_copy(name, batch.offsets[index])
+                    self._refuse_copy(name, batch.offsets[index], snapshot)
                 self._snapshots[name] = snapshot
         self._snapshots.setdefault(name, 0)
 
-    def _warn_of_copy(self, partition: TopicPartition, offset: int) -> None:
-        if self._environment.may_warn("second copy", partition.topic):
-            warn(
-                _logger,
-                WarningCode.SECOND_COPY,
-                "%s has another copy of its table from offset %d on, as after `connect recopy`. Unless it "
-                "only resumes an interrupted first copy, or the program drops records with the header op=r, "
-                "these steps count its rows again: %s. To count each row once, use "
-                "app.table(...).group_by(...).agg(...).",
-                partition,
-                offset,
-                ", ".join(self._counting[partition.topic]),
+    def _refuse_copy(self, partition: TopicPartition, offset: int, snapshot: int) -> None:
+        token = token_for(self._app, partition.topic, snapshot)
+        if token not in self._environment.options.accepted:
+            refuse(
+                Refusal(
+                    f"{partition} has another copy of its table from offset {offset} on, as after `connect "
+                    f"recopy`, and step '{step.name}' would count its rows again",
+                    "To count each row once, use app.table(...).group_by(...).agg(...). To drop copied rows, "
+                    'begin with .records().filter(lambda it: ("op", b"r") not in it.headers)'
+                    ".map(lambda it: it.value). If this copy only resumes an interrupted first one, "
+                    f"{how_to_accept(token)}.",
+                    step.declared_at,
+                )
+                for step in self._counting[partition.topic]
             )

@@ -226,6 +226,12 @@ class About(Struct):
     """Tells which of the tables' output topics were created again, and must therefore be filled."""
     key_forms: dict[str, RowKeys | None] = {}
     """The form of the keys that partitions each internal topic, where the sources have decided that."""
+    code: str = ""
+    """The `program_digest` of the latest start. Earlier releases record none."""
+    accepted: str = ""
+    """The token of the latest changes that needed consent."""
+    reset_steps: list[str] = []
+    """The steps that resets have dropped since the latest start, and which therefore may start empty."""
     needs_release: str | UnsetType = UNSET
     """The earliest release that may use the application's state. See `_topics/releases.py`."""
     inherited: list[str] | None = None

@@ -31,16 +31,20 @@ from streamkeep.streams.warning_codes import WarningCode
 
 
 class Change(NamedTuple):
-    """A change has a `code` if the results can differ from those of a fresh run over the same input."""
+    """One effect of a deployment. It has a `code` if it is a warning of an outside event."""
 
     text: str
     code: WarningCode | None = None
-    step: Step | None = None
-    """The step that gets its rows from stored tables, if that is what the change does."""
+    inexact: Step | None = None
+    """The step whose results will differ from those of a fresh run. That needs consent (`consent.py`)."""
+    is_expected: bool = False
+    """Whether consent was given already, by a reset or by an earlier start of the same program."""
+    reset_options: str = ""
+    """What to add to `streams reset`, if less than a whole reset makes the results exact."""
 
     @property
     def is_exact(self) -> bool:
-        return self.code is None
+        return self.code is None and self.inexact is None
 
     def __str__(self) -> str:
         return self.text if self.code is None else f"{self.text} [{self.code}]"
@@ -51,15 +55,17 @@ def describe_changes(
     stored: About | None,
     current: About,
     existing: Container[str],
-    renewed: Container[str] = (),
+    renewed: Container[str],
+    *,
+    read: Container[str],
 ) -> list[Change]:
-    """`existing` are the topics that exist before the deployment, and `renewed` is as in `Plan`."""
+    """`existing` are the topics that exist before the deployment. `renewed` and `read` are as in `Plan`."""
     if stored is None:
         return [
             Change("it starts for the first time, and reads its inputs from the beginning"),
             *_recounts(layout),
         ]
-    changes = list(_topic_changes(layout, stored, current))
+    changes = list(_topic_changes(layout, stored, current, read))
     kept = without_topics(stored, renewed)
     changes += _undone(kept, current)
     changes += _recounts(layout)
@@ -69,12 +75,27 @@ def describe_changes(
     for step in (each for each in layout.graph.steps if each.role in STATEFUL):
         new = current.internal[step.topic]
         if step.topic in kept.internal:
-            changes += _additions(step, kept.internal[step.topic], new)
+            changes += _additions(step, kept.internal[step.topic], new, read)
         elif not is_reset or new.kind == "other":
-            changes += _new_step(step)
+            was_reset = _was_reset(new.step, stored, current)
+            changes += (each._replace(is_expected=was_reset) for each in _new_step(step, read))
     if not is_reset:
         changes += _unfilled_readers(layout, kept)
     return [*changes, *_stale_outputs(layout, stored, existing)]
+
+
+def _was_reset(step: str, stored: About, current: About) -> bool:
+    """Return whether a reset has dropped this step, or one that it may replace under a new name."""
+    present = {each.step for each in current.internal.values()}
+    return step in stored.reset_steps or not present.issuperset(stored.reset_steps)
+
+
+def _has_missed_records(step: Step, read: Container[str]) -> bool:
+    """Return whether records that would reach a step were read before. A table that is looked up has none."""
+    if step.role is Role.SOURCE:
+        return step.topic in read
+    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
+    return any(_has_missed_records(each, read) for each in inputs)
 
 
 def _unfilled_readers(layout: Layout, stored: About) -> Iterator[Change]:
@@ -89,9 +110,8 @@ def _unfilled_readers(layout: Layout, stored: About) -> Iterator[Change]:
         streams = (each for each in step.inputs if not each.is_table)
         for join in dict.fromkeys(it for each in streams for it in _feeding_table_joins(each)):
             if join.topic not in stored.internal:
-                yield Change(
-                    f"{name} gets only the later changes of '{join.name}'", WarningCode.NOT_RECOMPUTED
-                )
+                text = f"{name} gets only the later changes of '{join.name}'"
+                yield Change(text, inexact=join, is_expected=join.name in stored.reset_steps)
 
 
 def _feeding_table_joins(step: Step) -> Iterator[Step]:
@@ -147,16 +167,20 @@ def describe_used_output(sink: Step) -> Change:
     )
 
 
-def _topic_changes(layout: Layout, stored: About, current: About) -> Iterator[Change]:
+def _topic_changes(layout: Layout, stored: About, current: About, read: Container[str]) -> Iterator[Change]:
     for topic in sorted(set(current.sources) - set(stored.sources)):
         yield Change(f"the new input '{topic}' is read from its beginning, or from where it was last left")
     for topic in sorted(set(stored.sources) - set(current.sources)):
         yield Change(f"topic '{topic}' is no longer read")
-    filled = filled_outputs(layout, stored)
-    for sink in filled:
-        yield Change(f"the new output '{sink.topic}' gets all rows of its table", step=sink)
-    for topic in sorted(set(current.sinks) - {*stored.sinks, *(each.topic for each in filled)}):
-        yield Change(f"the new output '{topic}' gets the results from now on", WarningCode.STARTS_EMPTY)
+    for sink in (each for each in layout.graph.steps if each.role is Role.SINK):
+        if sink.topic and sink.topic not in stored.sinks:
+            name = f"the new output '{sink.topic}'"
+            if sink.is_table:
+                yield Change(f"{name} gets all rows of its table")
+            elif _has_missed_records(sink, read):
+                yield Change(f"{name} lacks the results of the earlier records", inexact=sink)
+            else:
+                yield Change(f"{name} gets the results from now on")
     for topic in sorted(set(stored.sinks) - set(current.sinks)):
         yield Change(f"topic '{topic}' is no longer written")
 
@@ -170,43 +194,40 @@ def _undone(stored: About, current: About) -> Iterator[Change]:
             yield Change(f"the last change of step '{old.step}' is undone; it has stored nothing since")
 
 
-def _new_step(step: Step) -> Iterator[Change]:
+def _new_step(step: Step, read: Container[str]) -> Iterator[Change]:
     name = f"step '{step.name}'"
     if step.role is Role.TABLE:
         yield Change(f"{name} is filled from topic '{step.inputs[0].topic}'")
     elif step.role is Role.LOOKUP:
         text = f"{name} is filled from the rows of '{step.inputs[1].name}'"
-        if step.config.is_latest or underlying_table(step.inputs[1]).role is Role.TABLE:
-            yield Change(text, step=step)
+        has_versions = underlying_table(step.inputs[1]).role is Role.TABLE
+        if step.config.is_latest or has_versions or not _has_missed_records(step.inputs[1], read):
+            yield Change(text)
         else:
-            yield Change(
-                f"{text}, so older records see their present values", WarningCode.PRESENT_ROWS_JOINED
-            )
+            yield Change(f"{text}, so older records see their present values", inexact=step)
     elif step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY, Role.GROUP):
         if step.is_table:
-            yield Change(f"{name} is filled from the rows of its tables, and writes their results", step=step)
-    elif step.role is not Role.ORDER:
+            yield Change(f"{name} is filled from the rows of its tables, and writes their results")
+    elif step.role is not Role.ORDER and _has_missed_records(step, read):
         text = f"{name} starts empty, so its results lack the earlier records"
         if step.role is Role.WINDOW and step.config.window.lateness_ms:
             text += ", as do any corrections of earlier windows"
-        yield Change(text, WarningCode.STARTS_EMPTY)
+        yield Change(text, inexact=step)
 
 
-def _additions(step: Step, old: InternalTopic, new: InternalTopic) -> Iterator[Change]:
+def _additions(step: Step, old: InternalTopic, new: InternalTopic, read: Container[str]) -> Iterator[Change]:
+    inexact = step if _has_missed_records(step, read) else None
     for name in sorted(new.aggregates.keys() - set(kept_aggregates(old, new))):
+        aggregate = f"aggregate '{name}' of step '{new.step}'"
         if new.copies:
-            yield Change(
-                f"aggregate '{name}' of step '{new.step}' is filled from the rows of its table", step=step
-            )
-            continue
-        yield Change(
-            f"aggregate '{name}' of step '{new.step}' starts from now; the others keep their values",
-            WarningCode.STARTS_EMPTY,
-        )
+            yield Change(f"{aggregate} is filled from the rows of its table")
+        else:
+            yield Change(f"{aggregate} starts from now; the others keep their values", inexact=inexact)
     for name in sorted(set(new.fields or ()) - set(old.fields or ())):
-        yield Change(
-            f"state field '{name}' of step '{new.step}' starts from its default", WarningCode.STARTS_EMPTY
-        )
+        # An earlier release has recorded no fields, so nothing says that these are new.
+        if old.fields is not None:
+            text = f"state field '{name}' of step '{new.step}' starts from its default"
+            yield Change(text, inexact=inexact)
 
 
 def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
@@ -215,7 +236,7 @@ def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:
     for step in layout.graph.steps:
         if step.role is Role.SOURCE and step.config is not None and not step.is_table:
             text = f"'{step.topic}' is read from that timestamp, whatever time= gives earlier records"
-            yield Change(text, WarningCode.WINDOWS_OMITTED)
+            yield Change(text, inexact=step)
     yield from _reprocessed_windows(layout, current.reprocessing)
 
 
@@ -246,10 +267,12 @@ def _reprocessed_windows(layout: Layout, reprocessing: Reprocessing) -> Iterator
                 ". Earlier ones that were still open are lost, because their input cannot be rebuilt; to get "
                 f"them, reset to {time_text(max(0, were_open[step]))} or earlier"
             )
-        yield Change(text, None if is_exact else WarningCode.WINDOWS_OMITTED)
+        # The reset has said that open windows are lost if it has kept none.
+        is_expected = time == reprocessing.since_ms and not reprocessing.open_windows
+        yield Change(text, inexact=None if is_exact else step, is_expected=is_expected)
         if step.config.window.lateness_ms:
             text = f"step '{step.name}' no longer corrects closed windows from before {time_text(time)}"
-            yield Change(text, WarningCode.WINDOWS_OMITTED)
+            yield Change(text, inexact=step, is_expected=True)
 
 
 def time_text(time_ms: int) -> str:

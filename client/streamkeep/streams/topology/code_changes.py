@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from streamkeep.streams.engine.fill_work import Code, Committed, Copies, FillPlan, Work, short_name
+from streamkeep.streams.engine.offset_metadata import OffsetMetadata
 from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of, repeating_topics
 from streamkeep.streams.engine.stateless import TableChanges
 from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, Role, Step, underlying_table
@@ -16,18 +17,37 @@ from streamkeep.topic_partition import TopicPartition
 
 
 def describe_code_changes(
-    layout: Layout, stored: About, plan: FillPlan, offsets: Mapping[TopicPartition, Committed]
+    layout: Layout, stored: About, code: str, plan: FillPlan, offsets: Mapping[TopicPartition, OffsetMetadata]
 ) -> list[Change]:
-    """`offsets` has the metadata of the application's committed offsets."""
+    """`code` is as in `About`, and `offsets` has the metadata of the application's committed offsets."""
     stateful = [each for each in layout.graph.steps if each.role in STATEFUL]
     new = {each for each in stateful if each.topic not in stored.internal}
     changes: list[Change] = []
     for step in stateful:
         # A new step has no rows to correct, and neither has one whose task has never committed.
         if step not in new and (committed := _committed_with(step, offsets)):
-            changes += _of_step(step, layout, plan, committed, new)
-    # Several changed steps may have the same effect on a step after them, which is said once.
-    return list({each.text: each for each in changes}.values())
+            is_comparable = stored.code.startswith(f"{plan.digest_format} ")
+            changes += _of_step(step, layout, plan, committed, new, is_comparable=is_comparable)
+            changes += _skipped_updates(step, plan, offsets)
+    # Several changed steps may have the same effect on a step after them, which is said once. Tasks that have
+    # yet to commit the recorded program show its changes again.
+    return list({each.text: each._replace(is_expected=stored.code == code) for each in changes}.values())
+
+
+def _skipped_updates(
+    table: Step, plan: FillPlan, offsets: Mapping[TopicPartition, OffsetMetadata]
+) -> Iterator[Change]:
+    """A table never stores an update that it cannot decode, so new types alone do not bring that back."""
+    if table.role is not Role.TABLE:
+        return
+    topic = table.inputs[0].topic
+    skipped_by = {each.skipped_by for name, each in offsets.items() if name.topic == topic}
+    if skipped_by - {None, "", plan.table_types[topic]}:
+        yield Change(
+            f"the table of '{topic}' lacks the updates that its earlier types could not decode",
+            inexact=table,
+            reset_options=f" --step {table.name}",
+        )
 
 
 def _committed_with(step: Step, offsets: Mapping[TopicPartition, Committed]) -> list[Committed]:
@@ -37,16 +57,22 @@ def _committed_with(step: Step, offsets: Mapping[TopicPartition, Committed]) -> 
 
 
 def _of_step(
-    step: Step, layout: Layout, plan: FillPlan, committed: Sequence[Committed], new: Collection[Step]
+    step: Step,
+    layout: Layout,
+    plan: FillPlan,
+    committed: Sequence[Committed],
+    new: Collection[Step],
+    *,
+    is_comparable: bool,
 ) -> Iterator[Change]:
     steps = layout.graph.steps
     work = plan.work(step, committed, new) if step.topic in plan.digests else Work()
     earlier = plan.earlier_code(step, committed)
     if work.copies is Copies.OUTDATED or work.rewrite:
-        for each in (*_recomputed(step, work, steps), *_ordinary_updates(step, layout)):
-            yield each._replace(step=each.step or step)
-    elif step.joins_tables and not earlier:
-        yield _unknown(step)
+        yield from _recomputed(step, work, steps)
+        yield from _ordinary_updates(step, layout)
+    elif work.copies is Copies.UNKNOWN or (step.joins_tables and not earlier):
+        yield _unknown(step, is_comparable=is_comparable)
     if not step.joins_tables and (code := plan.results.get(step.topic)):
         yield from _rewritten(steps, _changed_outputs(code, earlier))
 
@@ -59,7 +85,7 @@ def _recomputed(step: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
     name = f"step '{step.name}'"
     if step.role is Role.LOOKUP:
         text = f"{name} recomputes the rows of its table; the records that it has joined keep their results"
-        yield Change(text, WarningCode.NOT_RECOMPUTED)
+        yield Change(text, inexact=step)
     elif step.joins_tables:
         yield Change(f"{name} has changed, so it recomputes its results and corrects the tables after it")
         for each in steps:
@@ -80,7 +106,7 @@ def _ordinary_updates(changed: Step, layout: Layout) -> Iterator[Change]:
                         f"{reader} gets an update for each group of '{step.name}' that this changes, so "
                         "adding the updates up counts it again; aggregate groups as a table, with group_by"
                     )
-                    yield Change(text, WarningCode.ROWS_RECOUNTED)
+                    yield Change(text, inexact=step)
         elif step.role is Role.SINK and step.is_table and _corrects(changed, step):
             yield _new_records(
                 step, steps, f"topic '{step.topic}' gets the recomputed results as new records"
@@ -90,12 +116,11 @@ def _ordinary_updates(changed: Step, layout: Layout) -> Iterator[Change]:
 def _new_records(sink: Step, steps: Collection[Step], text: str) -> Change:
     """A table's topic is meant to get a row again. Only a step that takes it for an event is misled."""
     if not (counting := [f"'{it.name}'" for it in steps if _counts_records(it, sink.topic)]):
-        return Change(text, step=sink)
+        return Change(text)
     return Change(
         f"{text}, so a reader that adds its records up counts those rows again, as these steps do: "
         f"{', '.join(counting)}; aggregate it as a table, with group_by",
-        WarningCode.ROWS_RECOUNTED,
-        sink,
+        inexact=sink,
     )
 
 
@@ -120,15 +145,16 @@ def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Cha
             text = f"{name} gets an update for each result of '{changes.name}' that a recomputed row changes"
             text += ", but not for those that only the join's own code changes" if work.rewrite else ""
             text += "; unless it replaces the key's earlier value, that row counts twice"
-        yield Change(text, WarningCode.NOT_RECOMPUTED if name in unreached else WarningCode.ROWS_RECOUNTED)
+        yield Change(text, inexact=changes)
 
 
-def _unknown(join: Step) -> Change:
-    return Change(
-        f"step '{join.name}' keeps its results, because its offsets do not record its function yet; if that "
-        "has changed, give the join a new version= in the next deployment",
-        WarningCode.NOT_RECOMPUTED,
+def _unknown(step: Step, *, is_comparable: bool) -> Change:
+    """`is_comparable` says whether the recorded program's digest tells if the program has changed at all."""
+    text = (
+        f"step '{step.name}' keeps its rows and results, because its offsets do not say which functions have "
+        "computed them; if those have changed, give it or its table a new version= in the next deployment"
     )
+    return Change(text, inexact=step) if is_comparable else Change(text, WarningCode.EARLIER_RELEASE)
 
 
 def _rewritten(steps: Collection[Step], sinks: Collection[str]) -> Iterator[Change]:

@@ -9,7 +9,7 @@ from typing import Any
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step
-from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.errors import Refusal, TopologyError
 from streamkeep.streams.keys import formats_agree, key_format
 from streamkeep.streams.null_keys import with_null_key
 from streamkeep.streams.options import internal_topic
@@ -27,6 +27,10 @@ class Graph:
         """The topics of the tables with `everywhere=True`, and the codecs of their keys."""
         self.inherited: set[str] = set()
         """While the application runs, the topics of its planned steps that have `Step.is_inherited`."""
+        self.source_lines: dict[str, str] = {}
+        """The program's file and line that reads each topic, also as such a table."""
+        self.refusals: list[Refusal] = []
+        """The faults that keep the program from being run or tested. See `refusals.py`."""
         self.queries: Queries | None = None
         """The object that answers queries of committed state.
 

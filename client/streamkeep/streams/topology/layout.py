@@ -73,7 +73,7 @@ class Layout:
                 yield Refusal(
                     f"application '{self.graph.app}' reads topic '{topic}', which does not exist",
                     f"Create it: streamctl topic create {topic}{settings}",
-                    sources[topic].declared_at if topic in sources else "",
+                    self.graph.source_lines[topic],
                 )
 
     def _copartition(self, topics: list[str], default: int) -> Iterator[Refusal]:

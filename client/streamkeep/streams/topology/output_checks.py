@@ -1,17 +1,15 @@
-"""Compares each output with its existing topic, which could erase, expire or mix up its results. No I/O."""
+"""Refuses the outputs whose topics would erase, expire or mix up their results. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
 from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.errors import Refusal
 from streamkeep.streams.times import duration_text
-from streamkeep.streams.topology.about import About
-from streamkeep.streams.topology.changes import Change
 from streamkeep.streams.topology.graph import Graph
-from streamkeep.streams.warning_codes import WarningCode
 
 _KEEPING_KEYS = (Role.SINK, Role.STATELESS, Role.MERGE, Role.LOOKUP, Role.SEND, Role.RECEIVE, Role.ORDER)
 
@@ -35,28 +33,37 @@ class Cleanup(NamedTuple):
         return "beyond its retention_bytes" if "delete" in self.policy and self.retention_bytes >= 0 else ""
 
 
-def check_outputs(graph: Graph, cleanups: Mapping[str, Cleanup]) -> list[Change]:
-    """Warn of the outputs whose topics do not keep one record for each result. `cleanups` is by topic."""
-    sinks = (each for each in graph.steps if each.role is Role.SINK and each.topic in cleanups)
-    found = ((_check_table if it.is_table else _check_windows)(it, cleanups[it.topic]) for it in sinks)
-    return list(dict.fromkeys(change for each in found for change in each))
+def check_outputs(graph: Graph, cleanups: Mapping[str, Cleanup]) -> Iterator[Refusal]:
+    """Refuse the outputs whose topics do not keep one record for each result. `cleanups` has the topics that
+    exist. The others are created to suit their outputs."""
+    sinks = [each for each in graph.steps if each.role is Role.SINK and each.topic]
+    with_rows = {each.topic for each in sinks if each.is_table or each.operator is RowSink}
+    for sink in sinks:
+        cleanup = cleanups.get(sink.topic)
+        if sink.is_table or sink.operator is RowSink:
+            if cleanup is not None:
+                yield from (_check_table if sink.is_table else _check_window_rows)(sink, cleanup)
+        elif _has_window_results(sink):
+            if sink.topic in with_rows:
+                yield _erased_windows(sink, "also gets rows, for which it must be compacted")
+            elif cleanup is not None and cleanup.compacts:
+                yield _erased_windows(sink, "is compacted", "cleanup_policy=delete --set retention_ms=-1")
 
 
-def check_forms(stored: About | None, current: About, cleanups: Mapping[str, Cleanup]) -> Iterator[Change]:
-    """Warn of the existing topics whose records had other keys or columns in the recorded program."""
-    if stored is None:
-        return
-    for topic in sorted(set(stored.sinks) & set(current.sinks) & set(cleanups)):
-        if stored.row_outputs.get(topic) != current.row_outputs.get(topic):
-            yield Change(
-                f"topic '{topic}' has results in another form, because to and to_rows were exchanged or the "
-                "key's columns have changed. New results may not replace or delete those; "
-                "write to a new topic",
-                WarningCode.OUTPUT_FORM_CHANGED,
+def check_forms(graph: Graph, reformed: Container[str]) -> Iterator[Refusal]:
+    """Refuse the outputs to `reformed`, the topics whose records have other keys or columns."""
+    for sink in graph.steps:
+        if sink.role is Role.SINK and sink.topic in reformed:
+            yield Refusal(
+                f"topic '{sink.topic}' has results in another form, which new ones would not replace, "
+                "because to and to_rows were exchanged or the key's columns have changed",
+                f"Write to a new topic, or first run `streamctl topic delete {sink.topic}`. "
+                + ("Either gets all rows." if sink.is_table else "Either gets only later results."),
+                sink.declared_at,
             )
 
 
-def _check_table(sink: Step, cleanup: Cleanup) -> Iterator[Change]:
+def _check_table(sink: Step, cleanup: Cleanup) -> Iterator[Refusal]:
     problems = []
     if not cleanup.compacts:
         problems.append("is not compacted, so SQL takes each earlier version of a row for another row")
@@ -64,30 +71,36 @@ def _check_table(sink: Step, cleanup: Cleanup) -> Iterator[Change]:
     if cleanup.expiry and not any(each.expires for each in sink.upstream()):
         problems.append(f"deletes unchanged rows {cleanup.expiry}, so later readers will lack them")
     if problems:
-        yield Change(
-            f"topic '{sink.topic}' gets a table, but it {', and it '.join(problems)}. Run `streamctl topic "
-            f"alter {sink.topic} --set cleanup_policy=compact`, or write a history with changes().to(...)",
-            WarningCode.OUTPUT_NOT_COMPACTED,
+        yield Refusal(
+            f"topic '{sink.topic}' gets a table, but it {', and it '.join(problems)}",
+            f"Run {_alter(sink, 'cleanup_policy=compact')}, or write a history with changes().to(...).",
+            sink.declared_at,
         )
 
 
-def _check_windows(sink: Step, cleanup: Cleanup) -> Iterator[Change]:
-    if sink.operator is not RowSink:
-        if cleanup.compacts and _has_window_results(sink):
-            yield Change(
-                f"topic '{sink.topic}' is compacted, and the keys of window results have no window, so each "
-                "window erases the earlier ones of its key. To keep all, write them with to_rows, or run "
-                f"`streamctl topic alter {sink.topic} --set cleanup_policy=delete`",
-                WarningCode.WINDOWS_ERASED,
-            )
-        return
+def _check_window_rows(sink: Step, cleanup: Cleanup) -> Iterator[Refusal]:
     window = sink.inputs[0].config.window
     if not cleanup.compacts and (window.emits_updates or window.lateness_ms or window.kind == "sliding"):
-        yield Change(
+        yield Refusal(
             f"topic '{sink.topic}' is not compacted, so SQL takes each earlier result of a window for "
-            f"another row. Run `streamctl topic alter {sink.topic} --set cleanup_policy=compact,delete`",
-            WarningCode.OUTPUT_NOT_COMPACTED,
+            "another row",
+            f"Run {_alter(sink, 'cleanup_policy=compact,delete')}.",
+            sink.declared_at,
         )
+
+
+def _erased_windows(sink: Step, why: str, settings: str = "") -> Refusal:
+    keeping = f"Run {_alter(sink, settings)}" if settings else "Write the windows to a topic of their own"
+    return Refusal(
+        f"topic '{sink.topic}' {why}, and the keys of window results have no window, so each window would "
+        "erase the earlier ones of its key",
+        f"{keeping}, or use to_rows. To keep only the latest window, choose the key with key_by before `to`.",
+        sink.declared_at,
+    )
+
+
+def _alter(sink: Step, settings: str) -> str:
+    return f"`streamctl topic alter {sink.topic} --set {settings}`"
 
 
 def _has_window_results(step: Step) -> bool:

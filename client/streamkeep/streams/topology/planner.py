@@ -16,7 +16,6 @@ from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_tabl
 from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.errors import Refusal, TopologyError
 from streamkeep.streams.options import internal_topic
-from streamkeep.streams.refusals import refuse
 from streamkeep.streams.topology.graph import Graph
 
 ORDERED = ".ordered"
@@ -46,7 +45,7 @@ def plan(
     recorded: Container[str] = (),
 ) -> Graph:
     """Return the graph to run: the declared steps plus the repartition topics and ordering buffers that they
-    need. Raises TopologyError if the steps cannot be run.
+    need. Its `refusals` say why it cannot be run, if so.
 
     `inherited` is `About.inherited_topics`, `partitions` has the partition counts of the sources, and
     `recorded` the internal topics that the application has already.
@@ -60,7 +59,6 @@ def plan(
     planner = _Planner(declared, steps, spread, recorded)
     for step in steps:
         planner.add(step)
-    refuse(planner.refusals)
     return planner.graph
 
 
@@ -86,7 +84,8 @@ class _Planner:
         self._feeds_state = {each for step in stored for each in step.upstream()}
         self.graph = Graph(declared.app)
         self.graph.global_topics = declared.global_topics
-        self.refusals: list[Refusal] = []
+        self.graph.source_lines = declared.source_lines
+        self.graph.refusals = list(declared.refusals)
         self._planned: dict[Step, Step] = {}
         self._needs_time = {each for step in steps if step.uses_time for each in step.upstream()}
         self._has_late_output = {step.inputs[0] for step in steps if step.role is Role.LATE}
@@ -193,7 +192,7 @@ class _Planner:
             problem = (
                 f"step '{step.name}' joins a stream with {kind}; that table's updates are not in time order"
             )
-            self.refusals.append(Refusal(problem, advice, step.declared_at))
+            self.graph.refusals.append(Refusal(problem, advice, step.declared_at))
         return self._buffer(WaitForTable, f"{step.name}.waiting", stream, table)
 
     def _buffer(self, operator: type[InOrder], name: str, *inputs: Step) -> Step:
