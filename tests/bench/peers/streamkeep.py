@@ -74,7 +74,7 @@ class Streamkeep:
         for process in reversed(self._processes.values()):
             process.terminate()
         for process in self._processes.values():
-            process.wait(timeout=10)
+            process.wait(timeout=120)  # A broker flushes each of thousands of partitions.
         self._processes.clear()
         shutil.rmtree(self._run, ignore_errors=True)
 
