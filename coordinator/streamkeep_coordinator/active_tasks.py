@@ -14,13 +14,14 @@ from functools import partial
 
 from streamkeep_common.errors import ShuttingDownError, StreamkeepError
 from streamkeep_common.minimum_level import is_outdated
-from streamkeep_common.seams import Clock
+from streamkeep_common.seams import Clock, Network
 from streamkeep_common.server.echoes import Echoes
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
 from streamkeep_coordinator.automatic_upgrade import AutomaticUpgrade
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
+from streamkeep_coordinator.log_dirs import describe_log_dirs
 from streamkeep_coordinator.lost_brokers import LostBrokers, Replacing
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.defaults import NO_DEFAULTS, TopicDefaults
@@ -39,6 +40,8 @@ POLL_INTERVAL_S = 5.0
 The interval is long so that brokers that join at about the same time are usually all seen by one check.
 """
 
+NO_ROOM_RETRY_S = 60.0
+
 RESIGNING_S = 2.0
 """How long a resignation is attempted, because the transfer has to cross those links too."""
 RESIGN_EVERY_S = 60.0
@@ -54,8 +57,15 @@ class ReplicaUpkeep:
     """
 
     def __init__(
-        self, controller: Controller, clock: Clock, *, on_failure: Callable[[Exception], None]
+        self,
+        controller: Controller,
+        clock: Clock,
+        network: Network,
+        *,
+        on_failure: Callable[[Exception], None],
     ) -> None:
+        self._network = network
+        self._grow_at_s = 0.0
         self._controller = controller
         self._clock = clock
         self._tasks = BackgroundTasks("adding replicas to growing topics", on_failure)
@@ -78,16 +88,20 @@ class ReplicaUpkeep:
                 await self._move(add_replicas, topic.name, "more brokers are available: expanding")
             elif (topic := crowding_a_rack(self._controller.image)) is not None:
                 await self._move(repair_racks, topic.name, "more racks are available: spreading")
-            if can_grow(self._controller.image):
+            if self._clock.monotonic() >= self._grow_at_s and can_grow(self._controller.image):
                 await self._grow()
 
     async def _grow(self) -> None:
+        dirs = await describe_log_dirs(self._network, self._controller.image)
         try:
-            done = await self._controller.execute(grow_topics)
+            done = await self._controller.execute(partial(grow_topics, dirs=dirs))
         except StreamkeepError as error:
             _logger.warning("could not add replicas to growing topics, will retry: %s", error)
             return
         begun = Counter(each.topic for each in done.answer.outcomes if not each.HasField("error"))
+        if not done.answer.outcomes and can_grow(self._controller.image):
+            _logger.warning("some topics cannot grow to their replication factor: no other broker has room")
+            self._grow_at_s = self._clock.monotonic() + NO_ROOM_RETRY_S
         for name, count in begun.items():
             _logger.info("more brokers are available: adding replicas to %d partitions of %s", count, name)
 
@@ -120,6 +134,7 @@ class ActiveTasks:
         times: SessionTimes,
         *,
         balance_s: float,
+        network: Network,
         replacing: Replacing | None = None,
         defaults: TopicDefaults = NO_DEFAULTS,
         on_failure: Callable[[Exception], None],
@@ -135,6 +150,7 @@ class ActiveTasks:
         self._clock = clock
         self._times = times
         self._balance_s = balance_s
+        self._network = network
         self._replacing = replacing
         self._lost_brokers: LostBrokers | None = None
         self._on_failure = on_failure
@@ -216,7 +232,9 @@ class ActiveTasks:
             unready=self._session_manager.unready,
             on_failure=self._on_failure,
         )
-        self._upkeep = ReplicaUpkeep(self._controller, self._clock, on_failure=self._on_failure)
+        self._upkeep = ReplicaUpkeep(
+            self._controller, self._clock, self._network, on_failure=self._on_failure
+        )
         self._rounds = Rounds(
             self._controller,
             self._session_manager,

@@ -268,6 +268,7 @@ class Coordinator:
             self._running_clock,
             times,
             balance_s=self._settings.leader_balance_ms / 1000,
+            network=self._network,
             replacing=Replacing(after_s, rate_bytes, self._network) if after_s else None,
             defaults=_topic_defaults(self._settings),
             on_failure=self._on_failure,

@@ -2,27 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import BrokerImage, ClusterImage
-from streamkeep_common.seams import Clock, Network, RpcError
+from streamkeep_common.seams import Clock, Network
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.controller import Controller
+from streamkeep_coordinator.log_dirs import describe_log_dirs
 from streamkeep_coordinator.metadata.placement.replacement import Obstacle, is_copying, replace_lost
-from streamkeep_proto.v1.broker_pb2 import DescribeLogDirsRequest, LogDir
 from streamkeep_proto.v1.vitals_pb2 import ABSENT_BROKER, Doubt
 
 POLL_S = 1.0
 RETRY_S = 10.0
 """The pause after a plan that could begin no move. Each plan asks all brokers for their log directories."""
-ASK_TIMEOUT_S = 5.0
 REPORT_AFTER_S = 60.0
 """An absence that is shorter than this is probably a restart, and needs no advice."""
 
@@ -128,7 +125,7 @@ class LostBrokers:
                 self._absent.setdefault(number, (self._clock.monotonic(), broker))
 
     async def _begin_batch(self, replacing: Replacing) -> None:
-        dirs = await _log_dirs(replacing.network, self._controller.image)
+        dirs = await describe_log_dirs(replacing.network, self._controller.image)
         self._note_absences(self._controller.image)
         lost = self._absent_for(replacing.after_s)
         command = partial(replace_lost, lost=lost, dirs=dirs, rate_bytes=replacing.rate_bytes)
@@ -145,23 +142,3 @@ class LostBrokers:
             _logger.warning(
                 "broker %d is lost: rebuilding %d of its replicas elsewhere", batch.broker_id, batch.moves
             )
-
-
-async def _log_dirs(network: Network, image: ClusterImage) -> dict[int, Sequence[LogDir]]:
-    """Return the log directories of the live brokers that answer."""
-    dirs: dict[int, Sequence[LogDir]] = {}
-
-    async def ask(broker: BrokerImage) -> None:
-        channel = network.dial(broker.address)
-        try:
-            answer = await channel.call(
-                methods.DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(), timeout_s=ASK_TIMEOUT_S
-            )
-            dirs[broker.broker_id] = answer.dirs
-        except RpcError as error:
-            _logger.warning("broker %d did not describe its log directories: %s", broker.broker_id, error)
-        finally:
-            await channel.close()
-
-    await asyncio.gather(*(ask(each) for each in image.brokers.values() if not each.fenced))
-    return dirs

@@ -52,6 +52,7 @@ class Coordinator:
             clock,
             SessionTimes(),
             balance_s=30.0,
+            network=self.machine.network,
             on_failure=self.failures.append,
         )
         self.consensus.machine = MetadataMachine(

@@ -257,10 +257,10 @@ class EmptyBrokerTargets:
         replicas = [*kept[:at], *found.replicas, *kept[at:]]
         if at == 0:
             replicas = self._placement.lead(replicas, instead_of=self._broker_id)
-        return _reordered(self._placement, partition, replicas, found)
+        return reordered(self._placement, partition, replicas, found)
 
 
-def _reordered(placement: Placement, partition: PartitionImage, replicas: list[int], new: Placed) -> Placed:
+def reordered(placement: Placement, partition: PartitionImage, replicas: list[int], new: Placed) -> Placed:
     """Return the target `replicas` with a new choice of successor. `new` has the replicas that are added."""
     placement.recount(partition.replicas, ())
     ordered = tuple(placement.order_followers(replicas))
@@ -291,7 +291,7 @@ class RackRepairTargets:
         found = self._placement.extend([self._image.brokers[each] for each in kept], 1, without=old)
         assert found is not None, f"no broker to spare for {topic.name}"
         replicas = self._placement.lead([*kept, *found.replicas], instead_of=kept[0])
-        return _reordered(self._placement, partition, replicas, found)
+        return reordered(self._placement, partition, replicas, found)
 
 
 class ReplicationFactorTargets:
@@ -312,7 +312,6 @@ class ReplicationFactorTargets:
         self._racks = Racks(image.brokers.values())
         self._placement = placement
         placement.switch_topic(topic.partitions)
-        self._spreads_leaders = topic.internal
         self._loads = Counter(each for partition in topic.partitions for each in partition.target_replicas)
 
     def partitions(self) -> Iterator[tuple[str, int]]:
@@ -335,9 +334,9 @@ class ReplicationFactorTargets:
         found = self._placement.extend(brokers, self._wanted - len(kept))
         if found is None:
             raise InvalidReplicationFactorError(too_few(self._wanted, len(candidates(self._image))))
-        if self._spreads_leaders and found.replicas:
+        if topic.internal and found.replicas:
             replicas = self._placement.lead([*kept, *found.replicas], instead_of=kept[0])
-            return _reordered(self._placement, partition, replicas, found)
+            return reordered(self._placement, partition, replicas, found)
         self._placement.recount(partition.replicas, [*kept, *found.replicas])
         directories = [partition.directory_ids[partition.replicas.index(each)] for each in kept]
         return Placed((*kept, *found.replicas), (*directories, *found.directory_ids))

@@ -15,10 +15,10 @@ from typing import NamedTuple
 from streamkeep_common.balance import Racks
 from streamkeep_common.errors import InvalidReplicaAssignmentError
 from streamkeep_common.image import BrokerImage, ClusterImage, PartitionImage, TopicImage
-from streamkeep_common.room import Room
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.placement.placement import Placed, Placement, candidates
 from streamkeep_coordinator.metadata.placement.reassign import begin_reassignment, cancel_reassignment
+from streamkeep_coordinator.metadata.placement.space import Space
 from streamkeep_coordinator.metadata.topic_settings import min_insync_replicas
 from streamkeep_proto.v1.broker_pb2 import LogDir
 
@@ -129,17 +129,8 @@ class _Planner:
         self._placement = Placement(image)
         self._spares = [each for each in candidates(image) if each.set_aside is None]
         self._counts = Counter(image.replica_counts)
-        # A broker hides its space from a caller that it does not know as a coordinator.
-        known = {
-            number: listed for number, listed in dirs.items() if any(each.total_bytes for each in listed)
-        }
-        self._room = Room(brokers, known, _topic_minimums(image))
-        self._sizes = {
-            (number, each.topic_id, each.partition): each.size_bytes
-            for number, listed in known.items()
-            for log_dir in listed
-            for each in log_dir.replicas
-        }
+        self._space = Space(image, dirs)
+        self._room = self._space.room
 
     def plan(self, broker_id: int) -> tuple[list[_Move], Counter[Obstacle]]:
         """Return a batch for one broker. Partitions with the fewest in-sync replicas come first."""
@@ -165,7 +156,7 @@ class _Planner:
                 break
         else:
             return Obstacle.NO_SPARE
-        size_bytes = self._sizes.get((partition.leader, partition.topic_id, partition.partition))
+        size_bytes = self._space.size_bytes(partition)
         known = [each for each in allowed if self._room.knows(each.broker_id)]
         if size_bytes is None or not known:
             return Obstacle.UNKNOWN
@@ -182,8 +173,3 @@ class _Planner:
     def _directory(self, broker: BrokerImage, key: tuple[str, int], size_bytes: int) -> bytes:
         chosen = self._room.move(key, size_bytes, [broker.broker_id], ()).get(broker.broker_id)
         return chosen if chosen and chosen in broker.directory_ids else self._placement.directory(broker)
-
-
-def _topic_minimums(image: ClusterImage) -> set[int]:
-    """Return the free space below which single topics reject writes."""
-    return {int(each.settings.get("min_free_bytes", -1)) for each in image.topics.values()}

@@ -6,10 +6,12 @@ from dataclasses import replace
 import pytest
 
 from streamkeep_common.image import apply
+from streamkeep_common.limits import GIB
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
 from streamkeep_coordinator.metadata.placement.growth import can_grow, grow_topics
 from streamkeep_coordinator.metadata.placement.plans import reassign_partitions
 from streamkeep_proto.v1 import coordinator_pb2 as api
+from streamkeep_proto.v1.broker_pb2 import ONLINE, LogDir, LogDirReplica
 from tests.support.placed_cluster import PlacedCluster
 
 
@@ -44,6 +46,24 @@ def test_many_small_topics_grow_together_and_onto_all_new_brokers():
     assert len(grow_topics(cluster.image).answer.outcomes) == 20
     cluster.keep_up_growing_topics()
     assert dict(cluster.image.replica_counts) == {1: 20, 2: 10, 3: 10, 4: 10, 5: 10}
+
+
+@pytest.mark.parametrize(("free_gib", "grown"), [((1, 1), 0), ((1, 100), 4), ((25, 100), 6), ((100, 100), 8)])
+def test_a_broker_gets_no_more_copies_than_it_has_room_for(free_gib, grown):
+    cluster = PlacedCluster([""])
+    name = cluster.create(4, 0)
+    topic = cluster.image.topic(name)
+    for _ in range(2):
+        cluster.add("")
+    replicas = [
+        LogDirReplica(topic=name, topic_id=topic.topic_id, partition=it.partition, size_bytes=10 * GIB)
+        for it in topic.partitions
+    ]
+    dirs = {1: [LogDir(state=ONLINE, total_bytes=200 * GIB, replicas=replicas)]}
+    for number, free in enumerate(free_gib, start=2):
+        dirs[number] = [LogDir(state=ONLINE, total_bytes=200 * GIB, free_bytes=free * GIB)]
+    decide(cluster, grow_topics(cluster.image, dirs))
+    assert sum(len(each.adding_replicas) for each in cluster.image.topic(name).partitions) == grown
 
 
 def test_a_stated_factor_stays():
