@@ -184,11 +184,14 @@ def test_brokers_that_restart_every_twenty_minutes_still_erase_on_time():
     play(scene)
 
 
-def test_a_clock_that_starts_behind_does_not_make_tombstones_look_old():
+@pytest.mark.parametrize("note", ["intact", "damaged"])
+def test_a_clock_that_starts_behind_does_not_make_tombstones_look_old(note):
     async def scene(world):
         await world.write(TABLE, value=None)
         await world.write(TABLE, key=b"last")
         await world.start_after(2 * HOUR_MS)
+        for host in world.cluster.brokers.values() if note == "damaged" else ():
+            host.disk.flip_bit(Path(DATA, CLOCK_NOTE_NAME), 3, 1)
         await world.restart(error_ms=-YEAR_MS)
         for broker in world.brokers().values():
             (log,) = (each for each in broker.logs if each.topic == TABLE)

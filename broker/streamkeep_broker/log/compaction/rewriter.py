@@ -214,7 +214,9 @@ class Rewriter:
         if not tombstones:
             return Survivors(indexes, 0, flags)
         if not header.leader_flags & TOMBSTONE_TIME or header.base_offset >= rules.cleaned_end:
-            return Survivors(indexes, max(rules.now_ms, rules.stamp_ms), flags)
+            # A broker that trusts no time yet may have a clock that is far behind, but the batch has arrived.
+            reached_ms = rules.now_ms or header.append_time_ms
+            return Survivors(indexes, max(reached_ms, rules.stamp_ms), flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= self._kept_ms(header):
             dropped = {
