@@ -6,6 +6,7 @@ continuously since the epoch in the commit; otherwise another member may have ma
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
 from typing import NamedTuple
@@ -39,7 +40,6 @@ from streamkeep_common.image import ClusterImage
 from streamkeep_common.image.features import UNCOMMITTED_TOPICS_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
-from streamkeep_common.waiting import WAIT_MS
 from streamkeep_proto.v1.group_records_pb2 import GroupRecord, OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
@@ -226,7 +226,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
     Those are its offsets in deleted topics, its records of idle producers, and the group itself once it has
     no offsets and has been empty for `retention_ms`. Other offsets stay, even if their records are gone: a
     reader without one could not tell that it has missed records. `surplus_groups` bounds their number.
-    A group that retention waits for, although it has no offsets, stays until that waiting would end.
+    A group that has stopped before its first commit stays likewise.
     """
     expired = [partition for partition in group.offsets if partition[0] not in topics.image.topics]
     changes = [offset_change(group.name, *partition, None) for partition in expired]
@@ -236,7 +236,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
             changes.append(producer_change(group.name, producer_id, None))
     is_awaited = any(each in topics.image.topics for each in group.record.uncommitted_topic_ids)
     empty_ms = now_ms - group.record.empty_since_ms
-    is_idle = _is_empty(group) and empty_ms >= retention_ms + (WAIT_MS if is_awaited else 0)
+    is_idle = _is_empty(group) and empty_ms >= retention_ms and not is_awaited
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))
     return changes
@@ -290,14 +290,16 @@ def subscribed_topics(group: Group, topics: Topics) -> Iterator[bytes]:
 
 
 def uncommitted_topics(group: Group, topics: Topics) -> list[bytes]:
-    """Return the ids of the topics of which only its last member makes the group a known reader.
+    """Return the ids of the topics that the group's last member reads, and in which it lacks an offset.
 
-    They were empty so far, or the program has failed before its first commit.
+    Those partitions were empty so far, or the program has failed before its first commit.
     """
     is_stored = topics.image.feature_level >= UNCOMMITTED_TOPICS_FEATURE_LEVEL
     if group.member_count != 1 or group.is_permanent or not is_stored:
         return []
-    return sorted(set(subscribed_topics(group, topics)) - {topic_id for topic_id, _ in group.offsets})
+    committed = Counter(topic_id for topic_id, _ in group.offsets)
+    read = set(subscribed_topics(group, topics))
+    return sorted(each for each in read if committed[each] < len(topics.image.topics[each].partitions))
 
 
 def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffset) -> None:

@@ -27,6 +27,17 @@ class GivingUp:
     update_progress: UpdateProgress
     delete_unneeded: Callable[[OpenDirectory, Sequence[PartitionLog]], Awaitable[object]]
 
+    async def note_topic_minimums(self, log_dir: OpenDirectory) -> None:
+        """Tell the directory how much free space its topics ask for, as far as waiting can take that away.
+
+        A topic that would refuse producers even if nothing waited must not cost the others their records.
+        """
+        directory = log_dir.directory
+        minimums = {each.settings.min_free_bytes for each in log_dir.logs.values()}
+        overdue = await self._overdue(log_dir) if max(minimums, default=0) > directory.free_bytes else {}
+        attainable_bytes = directory.free_bytes + sum(it.size for each in overdue.values() for it in each)
+        directory.topic_min_free_bytes = max((it for it in minimums if it <= attainable_bytes), default=0)
+
     async def make_room(self, log_dir: OpenDirectory) -> None:
         """Delete overdue records until the directory is no longer filling, or has none left."""
         waiting = list(await self._overdue(log_dir))

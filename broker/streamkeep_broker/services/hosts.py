@@ -23,6 +23,7 @@ from streamkeep_broker.services.queues import QueuesService
 from streamkeep_broker.services.restore_points import RestorePointsService
 from streamkeep_broker.services.share_arbiter import ArbiterService
 from streamkeep_broker.services.share_letters import DeadLettersService
+from streamkeep_broker.services.stopped_groups import watch_stopped_groups
 from streamkeep_broker.services.transaction_participants import ParticipantsService
 from streamkeep_broker.services.transactional_writes import abort_overtaken
 from streamkeep_broker.services.transactions import TransactionsService, transaction_service
@@ -122,6 +123,7 @@ class Hosts:
             self.transactions.run(),
             abort_overtaken(self._partitions, self.transaction_calls, self._clock),
             self.lag_monitor.run(),
+            watch_stopped_groups(self.groups, self.peers, self._settings.retention_check_ms),
         ]
 
     def image_changed(self, image: ClusterImage) -> None:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable
 
 from streamkeep_broker.groups.group import GroupKind, Partition
 from streamkeep_broker.groups.host import GROUPS_AT_ONCE, GroupHost
@@ -14,8 +13,8 @@ from streamkeep_broker.groups.queues.describe import unfinished_counts
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.shares.calls import count_members
 from streamkeep_broker.hosting.peers import Peers
+from streamkeep_broker.services.leader_offsets import Question, list_offsets
 from streamkeep_broker.services.retention_monitor import RetentionMonitor
-from streamkeep_common import methods
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.tasks import run_together
 from streamkeep_proto.v1.broker_pb2 import (
@@ -23,21 +22,11 @@ from streamkeep_proto.v1.broker_pb2 import (
     EARLIEST,
     LATEST,
     ListedOffset,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    OffsetPosition,
 )
 
 INTERVAL_S = 10.0
-QUESTIONS_PER_CALL = 1_000
 
 _logger = logging.getLogger(__name__)
-
-
-class _Question(NamedTuple):
-    partition: Partition
-    position: OffsetPosition.ValueType
-    timestamp_ms: int = 0
 
 
 class LagMonitor:
@@ -138,48 +127,18 @@ class LagMonitor:
         """
         self._ranges = {each: held for each, held in self._ranges.items() if each in partitions}
         found = await self._list_offsets(
-            _Question(each, position) for each in sorted(partitions) for position in (EARLIEST, LATEST)
+            Question(each, position) for each in sorted(partitions) for position in (EARLIEST, LATEST)
         )
         for each in partitions:
-            start, end = found.get(_Question(each, EARLIEST)), found.get(_Question(each, LATEST))
+            start, end = found.get(Question(each, EARLIEST)), found.get(Question(each, LATEST))
             if start is not None and end is not None:
                 self._ranges[each] = OffsetRange(start.offset, end.offset)
 
     async def _find_times(
         self, lookups: Iterable[tuple[Partition, int]]
     ) -> dict[tuple[Partition, int], ListedOffset]:
-        found = await self._list_offsets(_Question(each, BY_TIMESTAMP, time_ms) for each, time_ms in lookups)
+        found = await self._list_offsets(Question(each, BY_TIMESTAMP, time_ms) for each, time_ms in lookups)
         return {(asked.partition, asked.timestamp_ms): answer for asked, answer in found.items()}
 
-    async def _list_offsets(self, questions: Iterable[_Question]) -> dict[_Question, ListedOffset]:
-        """Ask the partitions' leaders, and leave out what they do not answer."""
-        image = self._host.topics.image
-        by_leader: dict[int, list[_Question]] = {}
-        for each in questions:
-            if (partition := image.partition(*each.partition)) is not None and partition.leader:
-                by_leader.setdefault(partition.leader, []).append(each)
-        answers = await asyncio.gather(*(self._ask(leader, own) for leader, own in by_leader.items()))
-        return {asked: it for each in answers for asked, it in each.items() if not it.HasField("error")}
-
-    async def _ask(self, leader: int, questions: Sequence[_Question]) -> dict[_Question, ListedOffset]:
-        answers: dict[_Question, ListedOffset] = {}
-        for first in range(0, len(questions), QUESTIONS_PER_CALL):
-            asked = questions[first : first + QUESTIONS_PER_CALL]
-            try:
-                offsets = (await self._peers.call(leader, methods.LIST_OFFSETS, _request(asked))).offsets
-            except StreamkeepError as error:
-                _logger.info("cannot measure consumer lag on the partitions of broker %d: %s", leader, error)
-                break
-            answers.update(zip(asked, offsets, strict=False))
-        return answers
-
-
-def _request(questions: Sequence[_Question]) -> ListOffsetsRequest:
-    # Without an isolation level, Streamkeep's leaders leave trailing transaction markers out of the end
-    # offset, so that those do not count as lag.
-    return ListOffsetsRequest(
-        partitions=[
-            ListOffsetsPartition(topic_id=topic_id, partition=number, position=position, timestamp_ms=time_ms)
-            for (topic_id, number), position, time_ms in questions
-        ]
-    )
+    async def _list_offsets(self, questions: Iterable[Question]) -> dict[Question, ListedOffset]:
+        return await list_offsets(self._peers, self._host.topics.image, questions)

@@ -292,6 +292,7 @@ class GroupRecord(_message.Message):
     DEPARTURES_FIELD_NUMBER: _builtins.int
     CLASSIC_FIELD_NUMBER: _builtins.int
     UNCOMMITTED_TOPIC_IDS_FIELD_NUMBER: _builtins.int
+    LOG_STARTS_FIELD_NUMBER: _builtins.int
     protocol_type: _builtins.str
     """The members' protocol type: `consumer`, `queue`, `share` (from feature level 18 on), or in a classic group any name."""
     group_epoch: _builtins.int
@@ -314,9 +315,13 @@ class GroupRecord(_message.Message):
 
     @_builtins.property
     def uncommitted_topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """While it is empty: the ids of the topics that its last member subscribed to, and in which it had no offset;
-        from feature level 30 on. Retention waits for the group there.
+        """While it is empty: the ids of the topics that its last member subscribed to, and in some partition of which
+        it had no offset; from feature level 30 on. Retention waits for the group there.
         """
+
+    @_builtins.property
+    def log_starts(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogStarts]:
+        """Where those partitions started just after that member had left. Empty until their leaders have answered."""
 
     def __init__(
         self,
@@ -329,14 +334,63 @@ class GroupRecord(_message.Message):
         departures: _abc.Iterable[_groups_pb2.Departure] | None = ...,
         classic: Global___ClassicGroupRecord | None = ...,
         uncommitted_topic_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        log_starts: _abc.Iterable[Global___LogStarts] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["classic", b"classic"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "departures", b"departures", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "protocol_type", b"protocol_type", "uncommitted_topic_ids", b"uncommitted_topic_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "departures", b"departures", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "log_starts", b"log_starts", "protocol_type", b"protocol_type", "uncommitted_topic_ids", b"uncommitted_topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupRecord: _TypeAlias = GroupRecord  # noqa: Y015
+
+@_typing.final
+class LogStarts(_message.Message):
+    """The log start offsets of some of a topic's partitions."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class OffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    OFFSETS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic's id."""
+    @_builtins.property
+    def offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """By partition. One that is absent started at 0."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        offsets: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets", b"offsets", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LogStarts: _TypeAlias = LogStarts  # noqa: Y015
 
 @_typing.final
 class GroupConfigsRecord(_message.Message):

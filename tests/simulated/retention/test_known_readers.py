@@ -183,7 +183,7 @@ async def test_a_group_that_has_stopped_before_its_first_commit_is_a_reader(worl
     assert [each.uncommitted_topics for each in await world.admin.list_groups()] == [["t"]]
     await world.pass_days(2)
     assert await world.start_offset() == 3
-    assert len(await world.admin.list_groups()) == (case == "beside another topic")
+    assert (await world.admin.list_group_offsets(["g"]))["g"][T].offset == 0, "so it learns of its loss"
 
 
 @simulated()

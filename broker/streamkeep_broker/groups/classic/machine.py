@@ -285,7 +285,7 @@ class ClassicGroup:
         was_empty, state = not self._members, self.state
         record = self._preparing(reason)
         record.protocol_type, record.empty_since_ms = protocol_type, 0
-        del record.uncommitted_topic_ids[:]
+        del record.uncommitted_topic_ids[:], record.log_starts[:]
         self._write_member(member, previous, record)
         if state != CLASSIC_PREPARING_REBALANCE:
             self._begin_join_phase(now)

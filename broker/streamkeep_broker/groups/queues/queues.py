@@ -96,7 +96,7 @@ class Queues:
         return self._hosted[name]
 
     def letter_offsets(self, name: str) -> dict[tuple[bytes, int], Offset]:
-        """Return a queue's position in its dead-letter topic, for which that topic's `retain_for` waits.
+        """Return a queue's position in its dead-letter topic, for which that topic's retention waits.
 
         It is not committed, because lag, resets and mirrors take a queue's offsets for those of its jobs.
         """

@@ -58,7 +58,7 @@ class LogDirectory:
         self.min_free_bytes = max(min_free_bytes, 0)
         """The free space below which appends are rejected. The default depends on the file system's size."""
         self.topic_min_free_bytes = 0
-        """The highest `min_free_bytes` of the topics here."""
+        """The highest `min_free_bytes` of the topics here that an end of all waiting would meet."""
         self.on_filling: Callable[[], None] = lambda: None
         """Called when the directory begins to be filling, and again whenever it has filled a step further."""
         self._next_step_bytes = 0

@@ -42,7 +42,7 @@ class _Risk(NamedTuple):
 def notices_of(readers: Sequence[Reader]) -> list[Problem]:
     """Return the losses, then the risks, the nearest first, and then who keeps records, by size."""
     readers = [each for each in readers if not each.is_hidden]
-    found = [*_past_losses(readers), *_risk_notices(readers)]
+    found = [*_past_losses(readers), *_failover_risks(readers), *_risk_notices(readers)]
     holders = sorted(readers, key=lambda each: -sum(each.sizes(each.held())))
     found += filter(None, map(_holding, holders))
     if unknown := {each.policy.topic for each in readers if not each.is_measured}:
@@ -146,6 +146,18 @@ def _given_up_ago_ms(reader: Reader) -> int | None:
 # --- risks ---
 
 
+def _failover_risks(readers: Sequence[Reader]) -> Iterator[Problem]:
+    """Yield the readers whose records a follower no longer has. No setting brings those back to it."""
+    for reader in readers:
+        for broker, count in reader.lacking_on_followers().most_common(1):
+            summary = (
+                f"loses up to {counted(count, 'unread record')} of topic {reader.policy.topic} if broker "
+                f"{broker} takes over, whose filling disk has given them up; let it catch up before you "
+                "restart a broker"
+            )
+            yield _notice(kinds.READER_NEAR_LOSS, reader, summary)
+
+
 def _risks(reader: Reader) -> Iterator[_Risk]:
     """Yield one risk for all that `retain_for` would end, and one for the size cap, which it would not."""
     policy, noun = reader.policy, "unread record" if reader.kind == "group" else "unfinished record"
@@ -223,6 +235,8 @@ def release_command(reader: Reader) -> str:
     if reader.is_named:
         others = (each for each in policy.named if each != reader.name)
         return alter_command(policy.topic, RETAIN_FOR, ",".join(others))
+    if reader.has_dead_letters and reader.kind == "queue":
+        return _command("queue discard", [reader.name])
     if reader.kind == "group":
         return _command("group delete-offsets", [reader.name, policy.topic])
     return _command("queue delete" if reader.kind == "queue" else "group delete", [reader.name])

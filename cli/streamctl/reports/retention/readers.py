@@ -6,8 +6,10 @@ A reader is a consumer group, a queue or a share group. Sinks and Streams applic
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import NamedTuple
 
 from streamkeep import TopicPartition
@@ -78,16 +80,19 @@ class Log(NamedTuple):
     tombstones_dropped_end: int = 0
     given_up_ago_ms: int | None = None
     """How long ago a filling disk last made the leader delete records that a reader had not finished."""
+    follower_starts: Mapping[int, int] = MappingProxyType({})
+    """The log starts of the in-sync followers that have deleted more than the leader, by broker."""
 
     def records_in(self, first: int, end: int) -> int:
         return count_outside(self.gaps, first, end, end_offset=self.high_watermark)
 
 
 class Leader(NamedTuple):
-    """A leader's replica, and its log directory."""
+    """A leader's replica, and its log directory. `starts` are the in-sync replicas' log starts, by broker."""
 
     replica: LogDirReplica
     directory: LogDir
+    starts: Mapping[int, int] = MappingProxyType({})
 
 
 def logs_of(
@@ -97,7 +102,7 @@ def logs_of(
     gaps, logs = known_gaps(topic.mirror, len(topic.partitions)), {}
     for number in range(len(topic.partitions)):
         if (name := TopicPartition(topic.name, number)) in leaders:
-            replica, directory = leaders[name]
+            replica, directory, starts = leaders[name]
             start, end = replica.log_start_offset, replica.high_watermark
             log = Log(start, end, end, gaps.get(number, ()))
             on_disk = log.records_in(max(start, replica.local_start_offset), end)
@@ -108,6 +113,7 @@ def logs_of(
                 markers_end=replica.markers_end,
                 tombstones_dropped_end=replica.tombstones_dropped_end,
                 given_up_ago_ms=_ago_ms(replica.given_up_time_ms, now_ms),
+                follower_starts={broker: at for broker, at in starts.items() if at > start},
             )
     return logs
 
@@ -134,6 +140,8 @@ class Reader:
     """A queue's unfinished jobs. Many records after its offsets may be finished."""
     expired: int = 0
     """How many unfinished jobs of a queue have ever been deleted."""
+    has_dead_letters: bool = False
+    """Whether it is a queue, and the topic is that of its dead letters."""
     is_stopped: bool = False
     """Whether it is a consumer group without members."""
     is_hidden: bool = False
@@ -202,6 +210,16 @@ class Reader:
             if offset < log.start and not is_only_marker and (count := log.records_in(offset, log.start)):
                 missed[name] = count
         return missed
+
+    def lacking_on_followers(self) -> Counter[int]:
+        """Count the unread records that the filling disks of followers have given up, by broker."""
+        lacking: Counter[int] = Counter()
+        if "retention_ms" in self.policy.unset and not (self.is_named or self.policy.is_mirror):
+            for name, position in self.positions().items():
+                log = self.logs[name]
+                for broker, start in log.follower_starts.items():
+                    lacking[broker] += log.records_in(position, start) if start > position else 0
+        return +lacking
 
     def has_missed_jobs(self) -> bool:
         """Whether a queue has lost jobs, and has finished none since in a partition that has lost its start.

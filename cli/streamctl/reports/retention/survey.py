@@ -143,15 +143,15 @@ def _kind(group: GroupListing) -> str:
 
 
 def _of_queue(info: QueueInfo, kind: str, policies: Mapping[str, Policy]) -> Iterator[Reader]:
-    """Yield the queue as a reader of its topic, and of a dead-letter topic that names it in `retain_for`."""
+    """Yield the queue as a reader of its topic, and of a dead-letter topic that waits for it."""
     name = info.definition.share_group or info.queue
     if info.partitions and (policy := policies.get(info.definition.topic)):
         offsets = {each.partition: each.start_offset for each in info.partitions}
         count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
         yield Reader(name, kind, policy, offsets, count, info.expired)
     letters = policies.get(info.definition.dead_letters)
-    if letters and name in letters.named and info.HasField("letters_start_offset"):
-        yield Reader(name, kind, letters, {0: info.letters_start_offset})
+    if letters and (name in letters.named or letters.unset) and info.HasField("letters_start_offset"):
+        yield Reader(name, kind, letters, {0: info.letters_start_offset}, has_dead_letters=True)
 
 
 def _of_commits(group: GroupListing, commits: Commits, policies: Mapping[str, Policy]) -> Iterator[Reader]:
@@ -176,16 +176,7 @@ def _of_commits(group: GroupListing, commits: Commits, policies: Mapping[str, Po
 
 async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequence[TopicInfo]) -> None:
     """Ask for the logs after the offsets, so that a commit in between does not seem to be beyond the end."""
-    led = {TopicPartition(it.name, each.partition): each.leader for it in topics for each in it.partitions}
-    brokers = sorted(set(led.values()) - {0})
-    dirs = (await cluster.admin.describe_all_log_dirs(brokers)).succeeded if brokers else {}
-    leaders = {
-        name: Leader(replica, directory)
-        for broker, directories in dirs.items()
-        for directory in directories
-        for replica in directory.replicas
-        if led.get(name := TopicPartition(replica.topic, replica.partition)) == broker
-    }
+    leaders = await _leaders(cluster, topics)
     logs = {each.name: logs_of(each, leaders, cluster.client.clock.now_ms()) for each in topics}
     for reader in readers:
         reader.logs = logs[reader.policy.topic]
@@ -195,6 +186,23 @@ async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequenc
         log = logs[name.topic].pop(name)
         if not isinstance(end, StreamkeepError):
             logs[name.topic][name] = log._replace(end=min(log.end, end.offset))
+
+
+async def _leaders(cluster: Cluster, topics: Sequence[TopicInfo]) -> dict[TopicPartition, Leader]:
+    """Describe the leaders that answer, each with the starts of the replicas that could take over."""
+    led = {TopicPartition(it.name, each.partition): each for it in topics for each in it.partitions}
+    brokers = sorted({broker for each in led.values() if each.leader for broker in each.isr})
+    dirs = (await cluster.admin.describe_all_log_dirs(brokers)).succeeded if brokers else {}
+    starts: defaultdict[TopicPartition, dict[int, int]] = defaultdict(dict)
+    leaders = {}
+    for broker, directories in dirs.items():
+        for directory, replica in ((each, it) for each in directories for it in each.replicas):
+            name = TopicPartition(replica.topic, replica.partition)
+            if name in led and broker in led[name].isr:
+                starts[name][broker] = replica.log_start_offset
+                if broker == led[name].leader:
+                    leaders[name] = Leader(replica, directory, starts[name])
+    return leaders
 
 
 async def _look_up(cluster: Cluster, lookups: Collection[_Lookup]) -> dict[_Lookup, ListedOffset]:
