@@ -95,6 +95,7 @@ def _replica(
         is_corrupt=is_corrupt,
         has_unreadable_records=is_unreadable,
         tombstones_dropped_end=log.compacted.dropped_end,
+        uploaded_record_bytes=log.owner.uploaded_record_bytes,
         given_up_end=log.given_up.end_offset,
         given_up_time_ms=log.given_up.time_ms,
     )

@@ -109,6 +109,12 @@ class PartitionTier:
         return self.pointer.end_offset if self.serves and self.state is TierState.ACTIVE else 0
 
     @property
+    def uploaded_record_bytes(self) -> float:
+        """The mean size of the records that readers can get from the bucket, or 0."""
+        count = self.uploaded_end - self.pointer.start_offset
+        return self.pointer.size_bytes / count if count > 0 else 0.0
+
+    @property
     def waits_on_disks(self) -> bool:
         """Whether this replica leads, and records that wait for known readers have not been uploaded."""
         leading = self.leading()

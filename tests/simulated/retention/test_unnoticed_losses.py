@@ -126,3 +126,13 @@ async def test_health_names_the_queue_whose_dead_letters_wait(world, fate):
         await world.pass_days(13)
     assert await world.start_offset(("letters", 0)) == 3
     assert (await world.admin.describe_queue("q")).expired == (3 if fate == "forgotten" else 0)
+
+
+@simulated()
+async def test_health_knows_the_size_of_what_waits_only_in_the_bucket(world):
+    await world.fill(tier="on")
+    await world.commit(2)
+    await world.pass_days(8)
+    assert await world.start_offset() == 2 and not world.log(1, "t").size_bytes
+    (holder,) = await notices(world, "reader-keeps-records")
+    assert "keeps 4 records (about 12." in holder

@@ -107,7 +107,7 @@ def logs_of(
             log = Log(start, end, end, gaps.get(number, ()))
             on_disk = log.records_in(max(start, replica.local_start_offset), end)
             logs[name] = log._replace(
-                record_bytes=replica.size_bytes / max(1, on_disk),
+                record_bytes=replica.uploaded_record_bytes or replica.size_bytes / max(1, on_disk),
                 can_wait=_can_wait(directory, is_tiered=topic.is_tiered),
                 oldest_age_ms=_ago_ms(replica.retained_since_ms, now_ms),
                 markers_end=replica.markers_end,
