@@ -31,7 +31,7 @@ RENEW_S = 2.0
 CLOSE_S = 2.0
 """How long a process that ends goes on claiming entries. Workers send what is left."""
 FINISH_S = 10.0
-"""How long it then waits for claimed entries, unless the cluster may already have one of their jobs."""
+"""How long it then waits for the jobs that are on their way, which a worker would otherwise send again."""
 RELEASE_S = 2.0
 WARNING_INTERVAL_S = 60.0
 
@@ -68,8 +68,6 @@ class Sender:
         self._claiming = threading.Lock()
         """Held together with a claim."""
         self._may_claim = True
-        self._sent_before_claim = 0
-        """How many records had left the producer when the latest claim began."""
         self._renewed_s = -inf
         self._warned_s: dict[str, float] = {}
 
@@ -103,22 +101,12 @@ class Sender:
         if self._thread is not None:
             self._thread.join(CLOSE_S)
         self._may_claim = False
-        try:
-            self._wait_for_claim()
-        finally:
-            # The thread's waits then fail, and it releases its claim. The undelivered stays in the outbox.
-            close_quietly(self._producer, timeout_ms=0)
+        if self._claiming.acquire(timeout=FINISH_S):
+            self._claiming.release()
+        # The thread's waits then fail, and it releases its claim. What was not delivered stays in the outbox.
+        close_quietly(self._producer, timeout_ms=0)
         if self._thread is not None:
             self._thread.join(RELEASE_S)
-
-    def _wait_for_claim(self) -> None:
-        """A worker would repeat the jobs that are on their way. The delivery timeout bounds this wait."""
-        while not self._claiming.acquire(timeout=FINISH_S):
-            if self._producer.metrics().records_sent == self._sent_before_claim:
-                return
-            if self._may_warn("ending"):
-                _logger.warning("this process ends once the cluster has confirmed the tasks that it has sent")
-        self._claiming.release()
 
     def _notify(self) -> None:
         if self._thread is None and not self._is_closing:
@@ -170,7 +158,6 @@ class Sender:
         _return_pooled_connection()
         self._producer.start()
         self._producer.partitions_for(topic)  # Its first call can take long, so it precedes the claim.
-        self._sent_before_claim = self._producer.metrics().records_sent
         with self._claiming:
             if not self._may_claim:
                 raise ClosedError("the sender is closed")

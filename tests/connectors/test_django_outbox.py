@@ -243,12 +243,11 @@ def test_a_process_that_ends_in_the_middle_of_a_backlog_repeats_no_task(project)
     project.run("""
 import threading
 from streamkeep_django import sender
-sender.CLOSE_S, sender.FINISH_S, sender.RELEASE_S, is_sending = 0, 0.01, 0, threading.Event()
+sender.CLOSE_S, is_sending = 0, threading.Event()
 def slowly(self, *arguments, outcome_of=sender.Sender._outcome_of):
-    outcome = outcome_of(self, *arguments)
     is_sending.set()
     time.sleep(0.01)
-    return outcome
+    return outcome_of(self, *arguments)
 sender.Sender._outcome_of = slowly
 with atomic():
     for number in range(150):
