@@ -134,7 +134,9 @@ def test_a_run_ends_behind_its_own_topics_and_closes_windows_that_end_in_the_fut
     app.stream(f"{topic}-named").window(tumbling("36500d"), grace="0s").count().map(
         lambda each: each.value
     ).to(f"{topic}-out")
-    app.stream(topic, value=str).join(table, lambda _, name: name, on=str).key_by(str).to(f"{topic}-named")
+    app.stream(topic, value=str).join(table, lambda _, name: name, on=str, latest=True).key_by(str).to(
+        f"{topic}-named"
+    )
     app.run(cluster.bootstrap, until="end", finish=True)
     assert counts(cluster, topic) == {"ann": 2}
 

@@ -42,7 +42,7 @@ def open_transaction(cluster, topic, partition):
 def test_a_first_load_waits_behind_an_open_transaction(cluster, topic):
     names, app = cluster.topic(partitions=1), App(topic)
     table = app.table(names, key=str, value=str, everywhere=True)
-    app.stream(topic, value=str).join(table, lambda _, name: name, on=str).to(f"{topic}-out")
+    app.stream(topic, value=str).join(table, lambda _, name: name, on=str, latest=True).to(f"{topic}-out")
     send(cluster, topic, "a")
     with open_transaction(cluster, names, 0) as transaction, ThreadPoolExecutor(1) as thread:
         send(cluster, names, "ann", keys=[b"a"])

@@ -235,7 +235,8 @@ def test_joins_match_keys_however_they_are_spelled(right):
     if right == "stream":
         left.join(app.stream("r", key=Key, value=int), max, within="1s", grace="0s").to("out")
     else:
-        left.join(app.table("r", key=Key, value=int, everywhere=right == "everywhere"), max).to("out")
+        options = {"latest": True} if right == "everywhere" else {}
+        left.join(app.table("r", key=Key, value=int, everywhere=bool(options)), max, **options).to("out")
     with app.test() as test:
         test.send("r", 2, key=b'{"shop": "north", "price": 1}')
         test.send("l", 1, key=b'{"price": 1.0, "shop": "north"}')

@@ -123,6 +123,7 @@ def _build(app, node, name, first=None, second=None):
     if op == "join":
         options = {each: f"{node[each]}ms" for each in ("within", "grace") if each in node}
         options |= {"on": foreign_key} if node.get("on") else {}
+        options |= {"latest": True} if node.get("on") and isinstance(first, Stream) else {}
         return getattr(first, node["kind"])(second, mix, value=Amount, name=name, **options)
     return {
         "drop_tombstones": lambda: first,

@@ -127,7 +127,7 @@ def test_a_key_with_and_without_its_default_is_one_key(kind):
 def test_a_row_is_found_although_its_producer_left_out_a_default_of_its_key(everywhere):
     app = App("a")
     names = app.table("names", key=Price, value=str, everywhere=everywhere)
-    app.stream("in", key=Price).join(names, lambda _, name: name).to("out")
+    app.stream("in", key=Price).join(names, lambda _, name: name, latest=everywhere).to("out")
     with app.test() as test:
         test.send("names", "cent", key=PARTIAL)
         test.send("in", b"x", key=Price(1))

@@ -31,7 +31,7 @@ NEW_VALUES = {
     "foreign key": lambda app, rows: rows.left_join(app.table("other", key=str, value=dict), first, on=str),
     "lookup": lambda app, rows: rows.changes().left_join(app.table("other", key=str, value=dict), first),
     "global lookup": lambda app, rows: rows.changes().left_join(
-        app.table("other", key=str, value=dict, everywhere=True), first
+        app.table("other", key=str, value=dict, everywhere=True), first, latest=True
     ),
     "stream join": lambda app, rows: rows.changes().outer_join(
         app.stream("other", key=str, value=dict), first, within="1s", grace="0s"

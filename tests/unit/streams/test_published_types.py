@@ -60,7 +60,7 @@ PATHS = {
     "repartition": lambda app: stream(app).key_by(itemgetter("g")).in_order(),
     "mapped": lambda app: stream(app).map(dict).key_by(itemgetter("g")).in_order(),
     "lookup": lambda app: stream(app, "other").join(table(app), right),
-    "global": lambda app: stream(app, "other").join(table(app, everywhere=True), right),
+    "global": lambda app: stream(app, "other").join(table(app, everywhere=True), right, latest=True),
     "streams": lambda app: stream(app).join(stream(app, "other"), left, within="1m"),
     "tables": lambda app: table(app).filter(bool).join(table(app, "other"), left).changes(),
     "foreign key": lambda app: table(app, "other").join(table(app), right, on=lambda _: "k").changes(),

@@ -185,7 +185,9 @@ def test_a_table_is_seen_as_of_the_record_and_forgets_what_the_stream_has_passed
 def test_a_global_table_has_no_time_and_is_looked_up_by_any_field():
     app = App("a")
     names = app.table("names", key=str, value=str, everywhere=True).map(str.upper)
-    app.stream("in", value=str).left_join(names, lambda *pair: pair, on=lambda code: code or None).to("out")
+    app.stream("in", value=str).left_join(
+        names, lambda *pair: pair, on=lambda code: code or None, latest=True
+    ).to("out")
     with app.test() as test:
         test.send("names", "ann", key="a", at=100)
         for code in ("a", "b", ""):

@@ -76,7 +76,9 @@ USES = {
     "foreign key": lambda app, function: stream(app).count().join(table(app), max, on=function),
     "foreign merge": lambda app, function: stream(app).count().left_join(table(app), function, on=str),
     "lookup": lambda app, function: stream(app).left_join(table(app), function),
-    "global on": lambda app, function: stream(app).join(table(app, everywhere=True), max, on=function),
+    "global on": lambda app, function: stream(app).join(
+        table(app, everywhere=True), max, on=function, latest=True
+    ),
     "stream join": lambda app, function: stream(app).left_join(
         stream(app, "b"), function, within="1s", grace="0s"
     ),
@@ -155,7 +157,8 @@ def test_a_lookup_key_of_another_type_fails_the_record(key, wrong, by_foreign_ke
     app = App("a")
     right = app.table("right", key=key, value=int, everywhere=not by_foreign_key)
     left = app.table("in", key=str, value=int) if by_foreign_key else stream(app)
-    left.left_join(right, lambda value, _: value, on=lambda _: wrong)
+    options = {} if by_foreign_key else {"latest": True}
+    left.left_join(right, lambda value, _: value, on=lambda _: wrong, **options)
     with app.test() as test, pytest.raises(ProcessingError, match="TypeError"):
         test.send("in", 1, key="k")
 

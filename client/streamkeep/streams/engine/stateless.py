@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from enum import Enum
 from functools import cached_property
 from itertools import chain, compress, repeat
 from typing import Any, Generic, TypeVar
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.datatypes.defaults import all_with_defaults
+from streamkeep.datatypes.row_keys import JSON_KEY_HEADER
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.declared_outputs import DeclaredOutput
@@ -232,7 +234,7 @@ class Sink(Operator):
     def _write(self, topic: str, batch: Columns) -> None:
         if self.step.key.null_key or batch.keys.count(None) < len(batch):
             batch, keys = self.encode_keys(batch, required=False)
-            batch = batch.with_keys(keys)
+            batch = self._with_key_format(batch, keys).with_keys(keys)
         if self.step.value.name not in ("str", "bytes"):
             batch = batch.with_values(all_with_defaults(batch.values))
         kinds = set(map(type, batch.values))
@@ -241,6 +243,17 @@ class Sink(Operator):
         if self.step.value.name == "json":
             batch = with_type_hints(batch, values)
         self.write_serialized(topic, batch.with_values(values))
+
+    def _with_key_format(self, batch: Columns, encoded: Sequence[bytes | None]) -> Columns:
+        """Mark text in JSON's quotes, such as an enum's. A sink recognizes times and UUIDs without that."""
+        kinds = set(map(type, batch.keys)) if self.step.key.name == "json" else ()
+        if not any(issubclass(each, str | Enum) for each in kinds):
+            return batch
+        headers = [
+            [*each, JSON_KEY_HEADER] if key and key[:1] == b'"' and JSON_KEY_HEADER not in each else each
+            for key, each in zip(encoded, batch.headers or [()] * len(batch), strict=True)
+        ]
+        return replace(batch, headers=headers)
 
     def write_serialized(self, topic: str, batch: Columns, partition: int | None = None) -> None:
         batch, _ = self.without_oversized(batch, list(batch.keys))
