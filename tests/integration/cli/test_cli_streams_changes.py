@@ -21,8 +21,8 @@ def test_a_change_is_checked_and_an_application_is_reset_to_a_time(streamctl, tm
         program.write_text(PROGRAM.format(", ".join(f"{name}=count()" for name in names)))
         return str(program)
 
-    def check(*names):
-        answer = streamctl("streams", "check", version(*names), "-o", "json").json
+    def check(*names, options=()):
+        answer = streamctl("streams", "check", version(*names), *options, "-o", "json").json
         assert list(faults(answer, SHAPES["streams check"])) == []
         return answer["needs_stop"], " ".join(each["change"] for each in answer["changes"])
 
@@ -31,10 +31,15 @@ def test_a_change_is_checked_and_an_application_is_reset_to_a_time(streamctl, tm
     assert "first time" in check("a")[1]
     streamctl("streams", "show", "changed", expect=3)
     streamctl("streams", "run", version("a"), "--until", "end")
-    needs_stop, changes = check("a", "b")
+    refusal = streamctl("streams", "check", version("a", "b"), expect=1).err
+    assert f"{version('a', 'b')}:6: aggregate 'b'" in refusal
+    accept = refusal.split("`")[3].split()
+    needs_stop, changes = check("a", "b", options=accept)
     assert needs_stop and "aggregate 'b' of step 'totals' starts from now" in changes
     assert "totals" in streamctl("streams", "check", version("b"), expect=1).err
     assert check("a") == (False, "")
+    streamctl("streams", "run", version("a", "b"), "--until", "end", "--processes", "2", *accept)
+    assert check("a", "b") == (False, "")
 
     assert "keeps its state" in streamctl("group", "reset", "changed", "--to-earliest", "--dry-run").err
     reset = ("streams", "reset", "changed", "--to-datetime")

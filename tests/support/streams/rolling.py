@@ -56,7 +56,7 @@ class Rolling:
         kept = {topic: each for topic, each in self._about.internal.items() if each.step not in reset}
         stored = structs.replace(self._about, internal=kept)
         offsets = {each: metadata_of(at) for each, at in self.run._offsets.items()}
-        return [each.text for each in describe_code_changes(layout, stored, filling, offsets)]
+        return [each.text for each in describe_code_changes(layout, stored, "changed", filling, offsets)]
 
     def write(self, topic, key, row):
         self.run.write(Write(topic, [key.encode()], [None if row is None else json.dumps(row).encode()], [1]))

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep.streams import ProcessingError, StateError, TopologyError
+from streamkeep.streams.runtime import deployment
 from streamkeep.streams.runtime.session import Session
 from tests.support.cli.program import Streamctl
 from tests.trials.streams.life import program
@@ -36,6 +37,7 @@ MOMENTS = ("before the reset", "after the reset", "after a kill")
 ADVICE = re.compile(
     r"streamctl (streams reset [\w-]+( --step [\w.-]*\w| --to-datetime \S+Z| --accept-empty)*)"
 )
+TOKEN = re.compile(r"--accept (\w+)")
 PAUSE_MS = 600_000
 """More than the clock can add to event time during a pause."""
 
@@ -51,7 +53,7 @@ class Story:
         features = ["ranked", *rng.sample([each for each in CHOICES if each != "ranked"], 3)]
         self._version = {each: program.random_feature(each, rng) for each in features}
         self._log = BufferingHandler(capacity=1_000_000)
-        self._log.setLevel(logging.WARNING)
+        self._log.addFilter(lambda it: it.levelno >= logging.WARNING or it.name == deployment.__name__)
         self._wrong_forecasts = []
         # Any nine consecutive seeds have each loss at each moment, and the next nine with other models.
         self._loss, self._moment = LOSSES[(seed + seed // 9) % 3], MOMENTS[seed // 3 % 3]
@@ -59,6 +61,7 @@ class Story:
 
     def live(self, events=EVENTS):
         logging.getLogger("streamkeep").addHandler(self._log)
+        logging.getLogger(deployment.__name__).setLevel(logging.INFO)  # It logs the accepted changes.
         try:
             self._chapter()
             for event in self._rng.sample(events, len(events)):
@@ -71,6 +74,7 @@ class Story:
             raise
         finally:
             logging.getLogger("streamkeep").removeHandler(self._log)
+            logging.getLogger(deployment.__name__).setLevel(logging.NOTSET)
 
     # --- events ---
 
@@ -219,6 +223,10 @@ class Story:
         with patch.object(program, "app", self._app(Service()), create=True):
             command = ["streams", "check", f"{program.__name__}:app"]
             forecast = CliRunner().invoke(cli, command, env=self._streamctl.variables)
+            if token := TOKEN.search(forecast.output):
+                forecast = CliRunner().invoke(
+                    cli, [*command, *token[0].split()], env=self._streamctl.variables
+                )
         advice = None
         try:
             assert self._run(Service())
@@ -240,7 +248,7 @@ class Story:
         self.diary.append(f"  run {self._version} without an end")
         app = self._app(Service(), idle_after="1h")
         with ThreadPoolExecutor(1) as thread:
-            running = thread.submit(app.run, self._bootstrap)
+            running = thread.submit(self._accepting, app)
             try:
                 wait_until(lambda: running.done() or app.metrics().tasks)
                 yield app
@@ -260,12 +268,21 @@ class Story:
         self.diary.append(f"  run {self._version} {service if service.places else ''}")
         options = {"finish": False} if self._version.keys() & {"windows", "rollup"} else {}
         try:
-            self._app(service).run(self._bootstrap, until="end", **options)
+            self._accepting(self._app(service), until="end", **options)
         except ProcessingError as error:
             if not isinstance(error.__cause__, ServiceError):
                 raise
             return False
         return True
+
+    def _accepting(self, app, **options):
+        """Run an application, and accept its inexact changes. The judge hears of them from the log."""
+        try:
+            app.run(self._bootstrap, **options)
+        except TopologyError as refusal:
+            if not (tokens := TOKEN.findall(str(refusal))):
+                raise
+            app.run(self._bootstrap, accept=tokens, **options)
 
     def _differences(self, ahead_ms=0):
         return self._judge.differences(self._version, self._shop.new_results, self._shop.time_ms + ahead_ms)
