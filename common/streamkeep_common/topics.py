@@ -98,6 +98,11 @@ def offsets_topic(application: str) -> str:
     return application + _OFFSETS
 
 
+def late_topic(application: str) -> str:
+    """Return the topic in which a Streams application keeps the records that came too late."""
+    return application + ".too-late"
+
+
 def application_names(topics: Iterable[str]) -> list[str]:
     """Return the sorted names of the Streams applications whose descriptions may be among these topics."""
     return sorted(each.removesuffix(_ABOUT) for each in topics if each.endswith(_ABOUT))

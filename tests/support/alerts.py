@@ -57,7 +57,7 @@ _FINDINGS = {
     "ConnectWorkersDown": ["connector-failing"],
     "StreamsStalled": ["group-stuck"],
     "StreamsFallingBehind": ["group-falling-behind"],
-    "StreamsLateRecords": ["application-late-records"],
+    "StreamsLateRecords": ["application-late-records", "application-late-records-lost"],
     "StreamsFailedRecords": ["application-skipped-records", "application-dead-letters"],
 }
 FINDINGS = {f"Streamkeep{alert}": set(codes) for alert, codes in _FINDINGS.items()}

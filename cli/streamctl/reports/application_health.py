@@ -1,4 +1,4 @@
-"""Finds the Streams applications that have recently left records out of their results."""
+"""Finds the Streams applications that have left records out of their results."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.problems import Problem
 from streamctl.text import counted, seconds_text
-from streamkeep import CommittedOffset
+from streamkeep import CommittedOffset, TopicPartition
 from streamkeep.streams.engine.offset_metadata import metadata_of
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
+from streamkeep_common.topics import late_topic
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
 
 _FINDINGS = {
-    "late": ("late record", kinds.APPLICATION_LATE_RECORDS),
+    "late": ("late record", kinds.APPLICATION_LATE_RECORDS_LOST),
     "skipped": ("skipped record", kinds.APPLICATION_SKIPPED_RECORDS),
     "dead letters": ("dead letter", kinds.APPLICATION_DEAD_LETTERS),
 }
@@ -34,7 +35,21 @@ async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Pr
     ]
     for name, offsets in sorted(committed.succeeded.items()):
         found += of_application(name, offsets.values(), now_ms)
-    return found
+    return found + await _with_late_records(cluster, names)
+
+
+async def _with_late_records(cluster: Cluster, names: Sequence[str]) -> list[Problem]:
+    existing = {each.name for each in await cluster.admin.list_topics()}
+    apps = {TopicPartition(late_topic(name), 0): name for name in names if late_topic(name) in existing}
+    if not apps:
+        return []
+    starts = (await cluster.admin.list_offsets(dict.fromkeys(apps, "earliest"))).values_or_raise()
+    ends = (await cluster.admin.list_offsets(dict.fromkeys(apps, "latest"))).values_or_raise()
+    return [
+        kinds.APPLICATION_LATE_RECORDS.of(name, topics=[each.topic], late=each.topic)
+        for each, name in sorted(apps.items())
+        if starts[each].offset < ends[each].offset
+    ]
 
 
 def of_application(name: str, offsets: Iterable[CommittedOffset], now_ms: int) -> Iterator[Problem]:

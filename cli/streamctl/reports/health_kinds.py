@@ -518,12 +518,21 @@ APPLICATION_UNCHECKED = _warning(
 )
 """An application's offsets could not be read."""
 
-APPLICATION_LATE_RECORDS = _notice(
+APPLICATION_LATE_RECORDS = _lasting(
     "application-late-records",
     category="application",
-    template="{amount}, the last {age} ago; its log names the step and the remedy",
+    template="records came too late for its results; `streamctl consume {late} --until end` "
+    "shows them, and `streamctl topic delete {late}` clears this once you have dealt with them",
 )
-"""Late records were left out of results."""
+"""Results lack [late records](streams-semantics.md#late-records), which the topic `APP.too-late` keeps."""
+
+APPLICATION_LATE_RECORDS_LOST = _lasting(
+    "application-late-records-lost",
+    category="application",
+    template="{amount} left out and not kept, the last {age} ago; its log names the step. Upgrade it, and "
+    "let it create and write its topic APP.too-late. This clears after an hour without such records",
+)
+"""Results lack late records, and the application may not write that topic, or runs an earlier release."""
 
 APPLICATION_SKIPPED_RECORDS = _notice(
     "application-skipped-records",

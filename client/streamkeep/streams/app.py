@@ -30,6 +30,7 @@ from streamkeep.streams.runtime.run import Run
 from streamkeep.streams.times import END_OF_TIME, Duration, Instant, duration_ms, instant_ms
 from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.late_results import lateness_refusals
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.output_checks import check_outputs
 from streamkeep.streams.topology.planner import plan
@@ -176,7 +177,7 @@ class App:
         bootstrap: str | Sequence[str] = "localhost:7101",
         *,
         until: Literal["end"] | None = None,
-        finish: bool = True,
+        finish: bool | None = None,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         accept: str | Iterable[str] = (),
@@ -184,12 +185,13 @@ class App:
         """Run the application in this thread until `stop`, Ctrl-C or SIGTERM, then commit and return the
         metrics.
 
-        With `until="end"`, it processes the records that are in the input topics now, closes all windows, and
-        returns. If a signal stops it before that, it commits and raises StoppedError. If the commit of a
+        With `until="end"`, it processes the records that are in the input topics now, publishes the results,
+        and returns. If a signal stops it before that, it commits and raises StoppedError. If the commit of a
         stopped application fails, it logs a warning, and the next run resumes from the last commit.
 
-        Add `finish=False` if more input will follow, as for a scheduled run. Windows, joins and timers whose
-        time has not come are then left for the next run.
+        Windows that take corrections are published and kept. If any other window or a left or outer join of
+        streams is open, the run needs `finish`: True publishes it for good, and False leaves the windows,
+        joins and timers whose time has not come to the next run.
 
         A change of the program whose results would differ from those of a fresh run is refused, with a
         token. Pass that as `accept` to go on. It accepts those changes once, and no later ones.
@@ -200,17 +202,13 @@ class App:
         """
         if until not in (None, "end"):
             raise ValueError(f"until must be 'end' or None, not {until!r}")
-        if not finish and until is None:
+        if finish is False and until is None:
             raise ValueError("finish=False needs until='end'; no other run closes its windows early")
         accepted = frozenset([accept] if isinstance(accept, str) else accept)
         client = Client(bootstrap, tls=tls, credentials=credentials)
-        run = Run(
-            self._graph,
-            replace(self._options, accepted=accepted, finishes=finish),
-            client,
-            self._stopping,
-            self._state,
-        )
+        lacks_finish = until is not None and finish is None
+        options = replace(self._options, accepted=accepted, finish=finish, lacks_finish=lacks_finish)
+        run = Run(self._graph, options, client, self._stopping, self._state)
         with self._running(self._state):
             self._metrics = run.metrics
             try:
@@ -263,7 +261,7 @@ class App:
         if min(counts.values(), default=1) < 1:
             raise ValueError("partitions must be at least 1")
         graph = plan(self._graph, partitions=counts)
-        with refusing_together([*graph.refusals, *check_outputs(graph, {})]):
+        with refusing_together([*graph.refusals, *lateness_refusals(graph.steps), *check_outputs(graph, {})]):
             layout = Layout(graph, counts)
         run = MemoryRun(layout, self._options, END_OF_TIME if now is None else instant_ms(now))
         with closing(run), self._running(run):

@@ -113,7 +113,7 @@ class Driver:
 
     def records(self, topic: str, *, key: Any = None, value: Any = None) -> list[Record[Any, Any]]:
         """Like `read`, but return whole `Record` objects, which include timestamps and headers."""
-        known = (*self._run.layout.topic_partitions, self._run.environment.options.dead_letter_topic)
+        known = (*self._run.layout.topic_partitions, *self._run.environment.options.own_topics)
         if topic not in known and not self._run.layout.graph.chooses_topics:
             raise ValueError(f"the application neither reads nor writes a topic '{topic}'")
         decode_key = skipping_none(_text_or_bytes if key is None else codec_of(key).decode)

@@ -279,16 +279,17 @@ class Stream(Generic[K, V]):
         self,
         window: WindowSpec,
         *,
-        grace: Duration = "0s",
+        grace: Duration | None = None,
         emit: Literal["final", "updates"] = "final",
-        allowed_lateness: Duration = "0s",
+        allowed_lateness: Duration | None = None,
     ) -> Windows[K, V]:
-        """Group each key's records into windows by event time. A window accepts records until `grace` after
-        its end, and then emits its result once. With `emit="updates"`, it emits running results instead.
+        """Group each key's records into windows by event time. A window emits its result `grace` after its
+        end. With `emit="updates"`, it emits running results instead.
 
-        `allowed_lateness` keeps a tumbling, hopping or daily window for that much longer, as in Flink. Late
+        A tumbling, hopping or daily window is kept for `allowed_lateness` after that, as in Flink. Late
         records then bring a corrected result, which replaces the earlier one and must not be added to it.
-        A later window of those kinds with the same keys counts only the latest, in `count` and `agg`.
+        If all later steps do replace it (`to_rows`, `retain`, and `count` or `agg` of such a window with the
+        same keys), the default is a day, within a budget of memory. Otherwise one of the two must be given.
         """
         if not isinstance(window, WindowSpec):
             raise TypeError(
@@ -296,14 +297,16 @@ class Stream(Generic[K, V]):
             )
         if emit not in ("final", "updates"):
             raise ValueError(f"emit must be 'final' or 'updates', not {emit!r}")
-        window = replace(window, grace_ms=duration_ms(grace, "grace"), emits_updates=emit == "updates")
-        lateness_ms = duration_ms(allowed_lateness, "allowed_lateness")
+        grace_ms = 0 if grace is None else duration_ms(grace, "grace")
+        lateness_ms = 0 if allowed_lateness is None else duration_ms(allowed_lateness, "allowed_lateness")
+        window = replace(window, grace_ms=grace_ms, lateness_ms=lateness_ms, emits_updates=emit == "updates")
         if lateness_ms and window.kind != "fixed":
             raise ValueError(
                 f"allowed_lateness needs tumbling, hopping or daily windows; give {window.kind} windows a "
                 "longer grace"
             )
-        return Windows(self._graph, self._step, replace(window, lateness_ms=lateness_ms))
+        window = replace(window, states_grace=grace is not None, states_lateness=allowed_lateness is not None)
+        return Windows(self._graph, self._step, window)
 
     def process(
         self,
@@ -335,7 +338,7 @@ class Stream(Generic[K, V]):
         *,
         on: Callable[[V], L | None] | None = None,
         within: Duration | None = None,
-        grace: Duration = "0s",
+        grace: Duration | None = None,
         latest: bool = False,
         value: Format[W] | None = None,
         name: str = "",
@@ -354,8 +357,8 @@ class Stream(Generic[K, V]):
         have the type of the table's keys.
 
         With a stream, records match if their times are at most `within` apart. The records of both sides are
-        kept for `within` plus `grace`. A result has both records' headers, and the left record wins if names
-        clash.
+        kept for `within` plus `grace`, which must be given. A result has both records' headers, and the left
+        record wins if names clash.
         """
         return self._join(
             other, _join_of("join", merge, other, within, grace, latest=latest), on, value, name
@@ -368,7 +371,7 @@ class Stream(Generic[K, V]):
         *,
         on: Callable[[V], L | None] | None = None,
         within: Duration | None = None,
-        grace: Duration = "0s",
+        grace: Duration | None = None,
         latest: bool = False,
         value: Format[W] | None = None,
         name: str = "",
@@ -386,7 +389,7 @@ class Stream(Generic[K, V]):
         merge: Callable[[V | None, U | None], W],
         *,
         within: Duration,
-        grace: Duration = "0s",
+        grace: Duration | None = None,
         value: Format[W] | None = None,
         name: str = "",
     ) -> Stream[K, W]:
@@ -841,8 +844,8 @@ class Windows(Generic[K, V]):
 
     @property
     def late(self) -> Stream[K, V]:
-        """Return a stream of the records that arrived after all their windows had closed. Use it after
-        `count`, `agg` or `fold`."""
+        """Return a stream of the records that arrived too late for all their windows, which otherwise go to
+        the topic `<app>.too-late`. Use it after `count`, `agg` or `fold`."""
         if self._first is None:
             raise TopologyError(
                 "these windows have no aggregation yet", advice="Call count, agg or fold before .late."
@@ -945,16 +948,17 @@ def _join_of(
     merge: Callable[..., Any],
     other: object,
     within: Duration | None,
-    grace: Duration,
+    grace: Duration | None,
     *,
     latest: bool = False,
 ) -> Join:
     if latest and isinstance(other, Stream):
         raise TypeError("latest=True needs a table; two streams are joined by within=")
+    grace_ms = 0 if grace is None else duration_ms(grace, "grace")
     if isinstance(other, Stream) and within is not None:
-        return Join(kind, merge, duration_ms(within, "within"), duration_ms(grace, "grace"))
+        return Join(kind, merge, duration_ms(within, "within"), grace_ms, states_grace=grace is not None)
     if isinstance(other, Table) and within is None:
-        return Join(kind, merge, grace_ms=duration_ms(grace, "grace"), is_latest=latest)
+        return Join(kind, merge, grace_ms=grace_ms, is_latest=latest)
     raise TypeError(
         "a join takes a stream and within=, or a table without within=; check the type of the other "
         "side, and pass within= only if it is a stream"

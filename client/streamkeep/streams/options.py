@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal, get_args
 
 from streamkeep_common.limits import MAX_TOPIC_NAME
-from streamkeep_common.topics import about_topic, check_topic_name, offsets_topic
+from streamkeep_common.topics import about_topic, check_topic_name, late_topic, offsets_topic
 
 Guarantee = Literal["exactly_once", "at_least_once"]
 StoreKind = Literal["memory", "sqlite", "rocksdb"]
@@ -36,8 +36,10 @@ class Options:
     session_timeout_ms: int | None
     address: str | None = None
     stop_timeout_ms: int | None = None
-    finishes: bool = True
+    finish: bool | None = None
     """The argument `finish` of `App.run`."""
+    lacks_finish: bool = False
+    """Whether the run has `until="end"` without that argument."""
     accepted: frozenset[str] = frozenset()
     """The argument `accept` of `App.run`."""
 
@@ -57,13 +59,18 @@ class Options:
                 )
 
     @property
+    def finishes(self) -> bool:
+        return self.finish is not False
+
+    @property
     def dead_letter_topic(self) -> str | None:
         return None if self.errors in ("stop", "skip") else self.errors
 
     @property
     def own_topics(self) -> list[str]:
         """Return the application's topics that belong to no step."""
-        return [about_topic(self.name), offsets_topic(self.name), *filter(None, [self.dead_letter_topic])]
+        named = [each(self.name) for each in (about_topic, offsets_topic, late_topic)]
+        return [*named, *filter(None, [self.dead_letter_topic])]
 
 
 def internal_topic(app: str, step: str, suffix: Literal["state", "keyed"]) -> str:

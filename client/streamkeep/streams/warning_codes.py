@@ -22,16 +22,10 @@ class WarningCode(StrEnum):
     NEWER_ROW = "newer-row"
     """A join with a table found only a row that is newer than the record."""
 
-    TIME_IN_SECONDS = "time-in-seconds"
-    """`time=` seems to return seconds instead of milliseconds."""
-
     TIME_HELD_BACK = "time-held-back"
     """A step waits for a partition that gets no records."""
 
     # --- Aggregates ---
-
-    WINDOW_RECOUNTED = "window-recounted"
-    """A step may count a window's result more than once."""
 
     NO_GROUP = "no-group"
     """`group_by` has left out rows whose group is None. Pass

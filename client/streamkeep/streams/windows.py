@@ -51,6 +51,9 @@ class WindowSpec:
     emits_updates: bool = False
     zone: str = ""
     lateness_ms: int = 0
+    states_grace: bool = False
+    states_lateness: bool = False
+    """These two say whether the program has passed `grace` and `allowed_lateness`."""
 
     @property
     def accepts_ms(self) -> int:

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from streamkeep.streams import App, daily, hopping, session, sliding, tumbling
+from streamkeep.streams import App, ProcessingError, daily, hopping, session, sliding, tumbling
 
 HOUR = 3_600_000
 
@@ -13,7 +13,7 @@ HOUR = 3_600_000
 def counting(window, *, rekey=False, **options):
     app = App("a")
     stream = app.stream("in", key=str, value=str)
-    (stream.key_by(str) if rekey else stream).window(window, **options).count().to("out")
+    (stream.key_by(str) if rekey else stream).window(window, **{"grace": "0s"} | options).count().to("out")
     return app
 
 
@@ -36,7 +36,7 @@ def test_a_result_comes_on_time_and_is_corrected_until_its_window_expires(rekey,
         assert (results(test), caplog.text) == ([(0, 1), (0, 2), (10, 1), (0, 3)], "")
         send(test, 35, 4)
         assert (len(results(test)), test.metrics.late) == (4, 1)
-        assert "Increase allowed_lateness=" in caplog.text
+        assert "raise allowed_lateness=" in caplog.text
 
 
 @pytest.mark.parametrize("emit", ["final", "updates"])
@@ -79,20 +79,12 @@ def test_late_records_are_logged_at_a_limited_rate(window, rekey, caplog):
         send(test, HOUR, 1, 2, 3)
         test.advance_clock("10s")
         send(test, 4)
-    assert caplog.text.count("drops late records") == 2 and "so far: 4" in caplog.text
-
-
-@pytest.mark.parametrize("rekey", [False, True])
-@pytest.mark.parametrize("window", [hopping("20ms", "10ms"), session("20ms")])
-def test_a_record_that_misses_only_some_of_its_windows_is_logged(window, rekey, caplog):
-    with counting(window, rekey=rekey).test() as test:
-        send(test, 100, 120, 119)
-    assert "too late for some of their windows" in caplog.text
+    assert caplog.text.count("misses records") == 2 and "so far: 4" in caplog.text
 
 
 def test_a_program_that_reads_its_late_records_is_not_warned(caplog):
     app = App("a")
-    windows = app.stream("in", key=str).window(tumbling("1s"))
+    windows = app.stream("in", key=str).window(tumbling("1s"), allowed_lateness="0s")
     windows.count()
     windows.late.to("late")
     with app.test() as test:
@@ -100,12 +92,12 @@ def test_a_program_that_reads_its_late_records_is_not_warned(caplog):
         assert (len(test.read("late")), test.metrics.late, caplog.text) == (1, 1, "")
 
 
-def test_a_join_of_streams_logs_its_late_records(caplog):
+def test_a_join_of_streams_keeps_its_late_records():
     app = App("a")
-    app.stream("in", key=str).join(app.stream("other", key=str), max, within="1s")
+    app.stream("in", key=str).join(app.stream("other", key=str), max, within="1s", grace="0s")
     with app.test() as test:
         send(test, HOUR, HOUR - 1, 1)
-    assert "some of their matches" in caplog.text and "misses the matches" in caplog.text
+        assert (len(test.read("a.too-late")), test.metrics.late) == (2, 1)
 
 
 def joining(**options):
@@ -135,12 +127,12 @@ def test_the_latest_row_is_the_one_written_last_whatever_its_time(caplog):
         assert not any(test._run._backends.values())
 
 
-@pytest.mark.parametrize(("time", "warnings"), [(1_700_000_000, 1), (1_700_000_000_000, 0), (60_000, 0)])
-def test_a_time_in_seconds_is_kept_with_one_warning(time, warnings, caplog):
+@pytest.mark.parametrize("time", [1_700_000_000_000, 60_000, "1970-01-20T00:00"])
+def test_a_time_in_seconds_stops_the_application(time):
     app = App("a")
-    app.stream("in", value=int, time=int).to("out")
+    app.stream("in", value=dict, time=lambda it: it["at"]).to("out")
     with app.test() as test:
-        test.send("in", time)
-        test.send("in", time)
-        assert [each.timestamp_ms for each in test.records("out")] == [time, time]
-    assert caplog.text.count("in seconds") == warnings
+        test.send("in", {"at": time})
+        with pytest.raises(ProcessingError, match="multiply seconds by 1000"):
+            test.send("in", {"at": 1_700_000_000})
+        assert len(test.read("out")) == 1

@@ -1,11 +1,21 @@
-"""A window over corrected results counts each of them once, or the application warns that it cannot."""
+"""A window over corrected results counts each of them once, or the application is refused."""
 
 import random
 from operator import attrgetter
 
 import pytest
 
-from streamkeep.streams import App, count, count_distinct, hopping, least, session, total, tumbling
+from streamkeep.streams import (
+    App,
+    TopologyError,
+    count,
+    count_distinct,
+    hopping,
+    least,
+    session,
+    total,
+    tumbling,
+)
 from streamkeep.streams.engine.state.history import RESERVED
 
 VALUE = attrgetter("value")
@@ -27,7 +37,7 @@ def counts(app, lateness="100ms", *, rekey=False):
 
 def summing(lateness="100ms"):
     app = App("a")
-    counts(app, lateness).window(tumbling("1h")).agg(sum=total(VALUE)).to("out")
+    counts(app, lateness).window(tumbling("1h"), grace="0s").agg(sum=total(VALUE)).to("out")
     return app
 
 
@@ -78,23 +88,23 @@ def test_only_the_results_that_can_still_be_corrected_are_kept_apart():
         assert len(parts(test)) == 11
 
 
-def test_a_correction_that_comes_after_the_rollup_has_closed_is_late(caplog):
+def test_a_correction_that_comes_after_the_rollup_has_closed_is_late():
     with summing().test() as test:
         send(test, 3_599_999, 3_600_000, 3_599_999)
         assert ([each["value"] for _, each in test.read("out")], test.metrics.late) == ([{"sum": 1}], 1)
-    assert "Set allowed_lateness=" in caplog.text
+        assert len(test.read("a.too-late")) == 1
 
 
-def test_a_window_that_was_stored_without_its_parts_warns_only_if_one_of_those_is_corrected(caplog):
+def test_a_window_that_was_stored_without_its_parts_takes_no_correction_of_those():
     with summing().test() as test:
         send(test, 1, 11)
         for store, key in parts(test):
             del store[key]
         test.restart()
         send(test, 21, 12)
-        assert not caplog.text
         send(test, 2)
-        assert "cannot be replaced" in caplog.text
+        test.end()
+        assert ([each["value"] for _, each in test.read("out")], test.metrics.late) == ([{"sum": 4}], 1)
 
 
 @pytest.mark.parametrize(("before", "after", "expected"), [("0s", "100ms", 4), ("100ms", "0s", 3)])
@@ -115,13 +125,15 @@ def test_lateness_can_be_added_and_removed_while_the_rollup_is_open(before, afte
     [
         lambda results: results.count(),
         lambda results: results.key_by(lambda _: "all").window(tumbling("1h")).count(),
-        lambda results: results.window(session("1h")).count(),
+        lambda results: results.window(session("1h"), grace="0s").count(),
         lambda results: results.window(tumbling("1h")).fold(int, lambda sum_, window: sum_ + window.value),
     ],
 )
-def test_corrections_that_would_count_twice_are_not_advised_and_cause_a_warning(later, rekey, caplog):
-    for lateness, text in [("0s", "grace="), ("1s", "counts a window more than once")]:
-        later(counts(app := App("a"), lateness, rekey=rekey))
-        with app.test() as test:
-            send(test, 1, 11, 2)
-        assert text in caplog.text and "Set allowed_lateness=" not in caplog.text
+def test_corrections_that_would_count_twice_are_refused(later, rekey):
+    later(counts(app := App("a"), "0s", rekey=rekey))
+    with app.test() as test:
+        send(test, 1, 11, 2)
+        assert test.metrics.late == 1
+    later(counts(app := App("a"), "1s", rekey=rekey))
+    with pytest.raises(TopologyError, match="count it more than once"), app.test():
+        pass

@@ -69,9 +69,14 @@ def streams() -> None:
     help="Number of processes to start.",
 )
 @click.option(
-    "--until", type=click.Choice(["end"]), help="Process the existing records, close all windows, and exit."
+    "--until", type=click.Choice(["end"]), help="Process the existing records, publish the results, and exit."
 )
-@click.option("--no-finish", is_flag=True, help="With --until end, leave windows open for the next run.")
+@click.option(
+    "--finish/--no-finish",
+    default=None,
+    help="With --until end, publish open windows for good, or leave them to the next run. Windows that take "
+    "corrections need neither.",
+)
 @click.option(
     "--metrics-listen",
     default="",
@@ -98,7 +103,7 @@ def run(
     target: str,
     processes: int,
     until: Literal["end"] | None,
-    no_finish: bool,
+    finish: bool | None,
     metrics_listen: str,
     stall_timeout_ms: int,
     accept: tuple[str, ...],
@@ -113,8 +118,8 @@ def run(
     on whichever machines they run. With --processes, one that is killed is replaced, and an error in one
     stops all. The exit code is 130 after a signal.
     """
-    if no_finish and until is None:
-        raise click.UsageError("--no-finish needs --until end")
+    if finish is not None and until is None:
+        raise click.UsageError(f"{'--finish' if finish else '--no-finish'} needs --until end")
     app = load_app(target)
     from streamctl.commands.streams.pool import Pool
     from streamctl.commands.streams.running import (
@@ -131,7 +136,7 @@ def run(
 
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Fail fast if there is no cluster.
     bootstrap, security = find_target(invocation).bootstrap, security_of(invocation)
-    job = Job(target, bootstrap, security, until, invocation.debug, not no_finish, accept=accept)
+    job = Job(target, bootstrap, security, until, invocation.debug, finish, accept=accept)
     runner = app if processes == 1 else Pool(job, processes)
     ready = runner.is_ready if isinstance(runner, Pool) else partial(is_ready, app)
     port = monitored(app.name, runner.metrics, ready, metrics_listen, stall_timeout_ms)

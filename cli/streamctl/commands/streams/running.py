@@ -39,7 +39,7 @@ class Job:
     security: ClientSecurity
     until: Literal["end"] | None
     is_debug: bool
-    finish: bool = True
+    finish: bool | None = None
     accept: Sequence[str] = ()
 
     def run(self, app: App) -> Metrics:

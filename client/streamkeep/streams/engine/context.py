@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import partial
 from typing import Any, NamedTuple
 
 from streamkeep._topics.dead_letters import TRUNCATED
@@ -25,11 +26,13 @@ from streamkeep.streams.losses import Loss
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements
+from streamkeep.streams.times import NO_TIME
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_HEADERS_PER_RECORD
 from streamkeep_common.records import FRAME_HEADER_BYTES
+from streamkeep_common.topics import late_topic
 
 _logger = get_logger(__name__)
 
@@ -66,6 +69,8 @@ class Environment:
     """The clock of wall-clock timers. It equals `now_ms`, except in a test that was given no start time."""
     max_letter_bytes: int = MAX_BATCH_BYTES
     """The dead-letter topic's `max_batch_bytes`."""
+    can_keep_late: Callable[[], bool] = lambda: True
+    """Creates the topic of late records if it is missing, and says whether it may be written."""
     wall_shift_ms: int = 0
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)
@@ -132,15 +137,25 @@ class Context:
     failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)
     """The greatest offset of each input at which a record has failed."""
     losses: dict[str, Loss] = field(default_factory=dict)
-    """The task's "late" and "skipped" records, and its "dead letters"."""
+    """The task's "skipped" records, its "dead letters", and the "late" records that no topic keeps."""
+    resumed_time: int = NO_TIME
+    """The event time that the task's sources had reached when it started."""
 
     def write(self, write: Write) -> None:
         self.results.append(write)
         self.environment.metrics.written += len(write.values)
 
-    def count_late(self, records: int) -> None:
-        self.environment.metrics.late += records
-        self._lose("late", records)
+    def keep_late(self, step: str, batch: Columns, indexes: Sequence[int], reason: str) -> bool:
+        """Write late records in the form of dead letters. Return False if their topic cannot be written."""
+        if not self.environment.can_keep_late():
+            self._lose("late", len(indexes))
+            return False
+        facts = ({"step": step, "message": reason, "time": str(batch.times[each])} for each in indexes)
+        letters = map(partial(_letter, batch, MAX_BATCH_BYTES), indexes, facts)
+        keys, values, headers = zip(*letters, strict=True)
+        topic = late_topic(self.environment.options.name)
+        self.results.append(Write(topic, keys, values, headers=headers, partition=0))
+        return True
 
     def count_failed(self, records: int) -> None:
         self.environment.metrics.failed += records
@@ -174,16 +189,11 @@ class Context:
             raise StateError(f"in step '{step}', {error.message}", advice=error.advice) from error
         facts = {"step": step, "type": type(error).__name__, "message": str(error)[:_MAX_MESSAGE]}
         if batch.origin is None:
-            key, value = _encode_or_repr(batch.keys[index]), _encode_or_repr(batch.values[index])
             place = f"a record with key {batch.keys[index]!r}"
         else:
-            (topic, partition), offsets, keys, values, decode = batch.origin
-            row = batch.row(index)
-            key, value = keys[row], _readable(values[row], decode)
-            facts |= {"topic": topic, "partition": str(partition), "offset": str(offsets[row])}
-            place = f"{topic}-{partition} at offset {offsets[row]}"
-            name = batch.origin.topic_partition
-            self.failed_offsets[name] = max(int(offsets[row]), self.failed_offsets.get(name, -1))
+            name, offset = batch.origin.topic_partition, int(batch.origin.offsets[batch.row(index)])
+            place = f"{name.topic}-{name.partition} at offset {offset}"
+            self.failed_offsets[name] = max(offset, self.failed_offsets.get(name, -1))
         description = f"step '{step}' failed on {place}: {facts['type']}: {facts['message']}"
         options = self.environment.options
         if options.errors == "stop":
@@ -192,20 +202,28 @@ class Context:
         if self.environment.may_warn("failed", step):
             self.environment.on_skipped(description)
         if options.dead_letter_topic is not None:
-            own = batch.headers[index] if batch.headers else ()
-            added = [(f"error.{name}", text.encode(errors="replace")) for name, text in facts.items()]
-            self._write_letter(options.dead_letter_topic, key, value, own, added)
+            key, value, headers = _letter(batch, self.environment.max_letter_bytes, index, facts)
+            self.write(Write(options.dead_letter_topic, [key], [value], headers=[headers]))
 
-    def _write_letter(
-        self, topic: str, key: bytes | None, value: bytes | None, own: Headers, added: Headers
-    ) -> None:
-        """Write a dead letter. If it is too large, write an excerpt without the record's own headers."""
-        headers, room = [*own, *added], self.environment.max_letter_bytes - FRAME_HEADER_BYTES
-        if record_size(value, key, tuple(headers)) > room or len(headers) > MAX_HEADERS_PER_RECORD:
-            size = min(_EXCERPT_BYTES, room // 8)
-            key, value = key and key[:size], value and value[:size]
-            headers = [*((name, text and text[:size]) for name, text in added), (TRUNCATED, b"true")]
-        self.write(Write(topic, [key], [value], headers=[headers]))
+
+def _letter(
+    batch: Columns, max_bytes: int, index: int, facts: dict[str, str]
+) -> tuple[bytes | None, bytes | None, Headers]:
+    """Return the key, value and headers of a dead letter, or of an excerpt if it would be too large."""
+    if batch.origin is None:
+        key, value = _encode_or_repr(batch.keys[index]), _encode_or_repr(batch.values[index])
+    else:
+        (topic, partition), offsets, keys, values, decode = batch.origin
+        row = batch.row(index)
+        key, value = keys[row], _readable(values[row], decode)
+        facts = facts | {"topic": topic, "partition": str(partition), "offset": str(offsets[row])}
+    added = [(f"error.{name}", text.encode(errors="replace")) for name, text in facts.items()]
+    headers, room = [*(batch.headers[index] if batch.headers else ()), *added], max_bytes - FRAME_HEADER_BYTES
+    if record_size(value, key, tuple(headers)) > room or len(headers) > MAX_HEADERS_PER_RECORD:
+        size = min(_EXCERPT_BYTES, room // 8)
+        key, value = key and key[:size], value and value[:size]
+        headers = [*((name, text[:size]) for name, text in added), (TRUNCATED, b"true")]
+    return key, value, headers
 
 
 def _readable(data: bytes | None, decode: Callable[[bytes], Any] | None) -> bytes | None:

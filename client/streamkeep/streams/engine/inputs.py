@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from itertools import accumulate
 from operator import itemgetter
 from typing import Any
@@ -37,11 +38,8 @@ from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.published_types import with_types
 from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.times import LIKELY_SECONDS, NO_TIME, instant_ms
-from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.client_log import get_logger
 
-_logger = get_logger(__name__)
 _MAX_CONCATENATED_RECORDS = 500
 _MAX_JOINED_ROWS = 4_000
 
@@ -188,7 +186,8 @@ class Source(Input):
         if idle_after_ms is None or self.silent_ms < idle_after_ms:
             self.emit_watermark(Watermark(self.time))
         else:
-            self.emit_watermark(Watermark(self.time + self.silent_ms - idle_after_ms, idle=True))
+            clock_ms = self.silent_ms - idle_after_ms
+            self.emit_watermark(Watermark(self.time + clock_ms, idle=True, clock_ms=clock_ms))
 
     def _decoded(self) -> Columns:
         if self._head is None:
@@ -206,10 +205,9 @@ class Source(Input):
             self._dropped |= {index: None for index, data in enumerate(batch.values) if data is None}
         times, timestamps = list(batch.timestamps_ms), None
         if self.step.config is not None:
-            own, errors = map_column(skipping_none(lambda value: instant_ms(self.step.config(value))), values)
+            own, errors = map_column(skipping_none(self._event_time), values)
             self._dropped |= errors
             times = _fill_gaps(own, max(0, self.time))
-            self._warn_of_seconds(min(filter(None, times), default=0))
             if self.step.is_table and None in batch.values:
                 timestamps = batch.timestamps_ms
         headers = self._headers(batch)
@@ -250,18 +248,14 @@ class Source(Input):
             self._dropped |= dict.fromkeys(range(early))
         return headers
 
-    def _warn_of_seconds(self, time: int) -> None:
-        if int(time) in LIKELY_SECONDS and self.context.environment.may_warn(
-            "seconds", self.step.topic, once=True
-        ):
-            warn(
-                _logger,
-                WarningCode.TIME_IN_SECONDS,
-                "time= returned %d for topic '%s', which is in 1970 because times are in milliseconds. If it "
-                "is in seconds, multiply it by 1000.",
-                time,
-                self.step.topic,
+    def _event_time(self, value: Any) -> int:
+        time = instant_ms(given := self.step.config(value))
+        if time < LIKELY_SECONDS.stop and time in LIKELY_SECONDS and not isinstance(given, str | datetime):
+            raise ValueError(
+                f"time= returned {time}, which is in 1970 because times are in milliseconds; multiply "
+                "seconds by 1000, or return a datetime"
             )
+        return time
 
     def _convert(self, function: Callable[[Any], Any], column: Sequence[Any]) -> Sequence[Any]:
         if function is bytes:
@@ -356,13 +350,13 @@ class Receiver(Input):
                 )
                 states = self._read(self._states.decode, data, offset)
                 reader.receive_partials(zip(starts, keys, records, times, states, strict=True))
-            case SenderWatermark(sender, time, idle):
+            case SenderWatermark(sender, time, idle, clock_ms):
                 if sender not in self._senders:
                     raise TopologyError(
                         f"partitions were added to the input of step '{self.step.name}'",
                         advice="Restart all processes of the application.",
                     )
-                self.receive_watermark(Watermark(time, idle), sender)
+                self.receive_watermark(Watermark(time, idle, clock_ms), sender)
 
     def _with_next_chunks(self, rows: list[Row], offset: int) -> Columns:
         """Decode a chunk of records, together with as many of those right after it as `limit` allows."""

@@ -14,18 +14,16 @@ from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.column_types import with_typed_fields
 from streamkeep.streams.engine.columns import Columns, Headers, columns_of
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.lateness import report_late, report_partly_late
+from streamkeep.streams.engine.lateness import PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import History, Version
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
 
-_logger = get_logger(__name__)
+_NO_OLD_ROW = "the table has no row as old as it; pass latest=True, or date the rows with table(time=...)"
 
 JoinKind = Literal["join", "left_join", "outer_join"]
 
@@ -53,6 +51,7 @@ class Join:
     within_ms: int = 0
     grace_ms: int = 0
     is_latest: bool = False
+    states_grace: bool = False
 
     def __post_init__(self) -> None:
         check_function(self.merge, self.kind, GENERATOR)
@@ -141,7 +140,7 @@ class TableLookup(StatefulOperator):
         found = self.apply(self._find, batch, keys, times)
         if self._late:
             pairs = enumerate(zip(keys, times, strict=True))
-            self._report_late(batch.take([index for index, each in pairs if each in self._late]))
+            keep_late(self, batch, [index for index, each in pairs if each in self._late], _NO_OLD_ROW)
             self._late.clear()
         _emit_joined(self, self.step.config, *found)
 
@@ -195,22 +194,6 @@ class TableLookup(StatefulOperator):
             return False
         return self.history.find(key, self.history.first_insert - 1) is not None
 
-    def _report_late(self, late: Columns) -> None:
-        environment = self.context.environment
-        self.context.count_late(len(late))
-        if environment.may_warn("late", self.step.name):
-            warn(
-                _logger,
-                WarningCode.LATE_RECORDS,
-                "step '%s' knows no row as old as some records, such as one with key %r and time %d (late "
-                "records so far: %d). Pass latest=True to join with the latest row, date the rows with "
-                "table(time=...), or increase the join's grace= if the stream is out of order.",
-                self.step.name,
-                late.keys[0],
-                late.times[0],
-                environment.metrics.late,
-            )
-
     def add_versions(self, batch: Columns, keys: Sequence[bytes]) -> None:
         """Store serialized updates of the table."""
         last_wins = self._is_aggregate or self._is_joined or self.step.config.is_latest
@@ -256,7 +239,7 @@ class BufferedRecord(Struct, array_like=True):
     headers: Headers = ()
 
 
-class StreamJoin(StatefulOperator):
+class StreamJoin(ClosingOperator):
     """Joins two streams by key. Records match if their event times are within the join window of
     each other.
     """
@@ -273,19 +256,20 @@ class StreamJoin(StatefulOperator):
 
     def receive(self, batch: Columns, side: int) -> None:
         batch, keys = self.encode_records(batch, side)
-        rows = []
+        rows, late, partly_late = [], [], []
         all_headers = batch.headers or [()] * len(batch)
-        for key, value, time, watermark, headers in zip(
-            keys, batch.values, batch.times, self.watermarks(batch), all_headers, strict=True
-        ):
+        records = zip(keys, batch.values, batch.times, self.watermarks(batch), all_headers, strict=True)
+        for index, (key, value, time, watermark, headers) in enumerate(records):
             record = BufferedRecord(side, value, watermark, headers=headers)
             if time + self.delay_ms < watermark:
-                report_late(self, None, 1, time)
+                late.append(index)
             elif time + self._join.grace_ms < watermark:
-                report_partly_late(self, None, time)
+                partly_late.append(index)
             rows += self._match(key, time, record)
             self._buffer.put(time, key, [*(self._buffer.get(time, key) or ()), record])
         self._emit(rows)
+        keep_late(self, batch, late)
+        keep_late(self, batch, partly_late, PARTLY_LATE)
 
     def on_time(self, time: int) -> None:
         self._emit(
@@ -297,13 +281,16 @@ class StreamJoin(StatefulOperator):
             ]
         )
 
-    def holds_results(self) -> bool:
-        return self._join.keeps_unmatched(0) and bool(self._buffer)
+    def next_closing(self) -> int | None:
+        oldest = self._buffer.earliest() if self._join.keeps_unmatched(0) else None
+        return None if oldest is None else oldest + self.delay_ms + 1
 
     def finish(self) -> None:
         """Emit the unmatched records of a left or outer join at the end of the input. An inner join has
         nothing to emit, and keeps its buffered records for the next run."""
         if self.holds_results():
+            last = self._buffer.latest(self.context.environment.latest_time())
+            self.frontier.time = max(self.frontier.time, last + self.delay_ms + 1)  # Later matches are late.
             self.on_time(END_OF_TIME)
 
     def _match(self, key: bytes, time: int, record: BufferedRecord) -> list[tuple[Any, ...]]:

@@ -1,72 +1,74 @@
-"""Counts and logs the records that come too late for a window or a join, and says what would keep them."""
+"""When windows and joins of streams publish their results, and what becomes of the records that they miss."""
 
 from __future__ import annotations
 
-from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.recounts import recount_warning, recounted_windows
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+
+from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.columns import Columns
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep.streams.windows import WindowSpec
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.topics import late_topic
 
 _logger = get_logger(__name__)
 
+LATE = "it came too late"
+PARTLY_LATE = "it was counted, but may have come too late for some of its windows or matches"
 
-def report_late(operator: Operator, window: WindowSpec | None, records: int, time: int) -> None:
-    """Report records that no window took, one of which has this `time`. A stream join has no `window`."""
-    context, step = operator.context, operator.step
-    context.count_late(records)
-    if context.environment.may_warn("late", step.name):
+
+class ClosingOperator(StatefulOperator, ABC):
+    """An operator that holds results until their time has come. During a silence the clock publishes them,
+    but advances the step's time no further than that needs. The backlog after a producer's outage is
+    therefore late only for the results that were published.
+    """
+
+    def __init__(self, step: Step, context: Context, codec: Codec) -> None:
+        super().__init__(step, context, codec)
+        self.frontier.follows_clock = False
+
+    @abstractmethod
+    def next_closing(self) -> int | None:
+        """Return a time before which no result is due, or None if the step holds none."""
+
+    def holds_results(self) -> bool:
+        return self.next_closing() is not None
+
+    def receive_watermark(self, watermark: Watermark, side: int) -> None:
+        combined = self.frontier.update(side, watermark)
+        self.on_time(self.frontier.time)
+        self.close_until(self.frontier.now)
+        if combined is not None:
+            self.emit_watermark(combined)
+
+    def close_until(self, time: int) -> None:
+        while (due := self.next_closing()) is not None and due <= time:
+            self.frontier.time = max(self.frontier.time, due)
+            self.on_time(self.frontier.time)
+
+
+def keep_late(operator: Operator, batch: Columns, indexes: Sequence[int], reason: str = LATE) -> None:
+    """Write the records at these indexes to the application's topic of late records, and log that."""
+    if not indexes:
+        return
+    context, name, environment = operator.context, operator.step.name, operator.context.environment
+    environment.metrics.late += len(indexes) if reason != PARTLY_LATE else 0
+    is_kept = context.keep_late(name, batch, indexes, reason)
+    if environment.may_warn("late", name):
         warn(
             _logger,
             WarningCode.LATE_RECORDS,
-            "step '%s' %s, such as one with time %d (late records so far: %d). %s",
-            step.name,
-            "misses the matches of late records" if window is None else "drops late records",
-            time,
-            context.environment.metrics.late,
-            _remedy(operator, window),
+            "step '%s' misses records, such as one with time %d: %s (late records so far: %d). They %s topic "
+            "'%s'. To count such records, raise allowed_lateness= or grace=, and pass --no-finish to "
+            "scheduled runs.",
+            name,
+            batch.times[indexes[0]],
+            reason,
+            environment.metrics.late,
+            "are kept in" if is_kept else "are lost, because this process may not create or write",
+            late_topic(environment.options.name),
         )
-
-
-def report_partly_late(operator: Operator, window: WindowSpec | None, time: int) -> None:
-    """Warn of a record that was accepted, but after some of its windows or matches may have closed."""
-    if operator.context.environment.may_warn("partly late", operator.step.name):
-        warn(
-            _logger,
-            WarningCode.LATE_RECORDS,
-            "step '%s' gets records that may be too late for some of their %s, such as one with time %d. %s",
-            operator.step.name,
-            "matches" if window is None else "windows",
-            time,
-            _remedy(operator, window),
-        )
-
-
-def report_recounts(operator: Operator) -> None:
-    """Warn of the later steps that will add a window's correction to its earlier result."""
-    if operator.context.environment.may_warn("recounts", operator.step.name):
-        for step in _recounting_steps(operator):
-            warn(_logger, WarningCode.WINDOW_RECOUNTED, "%s", recount_warning(step, operator.step))
-
-
-def _recounting_steps(operator: Operator) -> list[Step]:
-    # A sender that combines a window's records has that window's name.
-    steps, name = operator.context.environment.partitions, operator.step.name
-    return [step for step in steps if any(each.name == name for each in recounted_windows(step))]
-
-
-def _remedy(operator: Operator, window: WindowSpec | None) -> str:
-    if window is None or window.kind != "fixed" or _recounting_steps(operator):
-        remedy = (
-            "Increase grace= to wait for them. That needs a reset: `streamctl streams reset "
-            f"{operator.context.environment.options.name} --to-datetime TIME` also processes them again."
-        )
-    else:
-        remedy = f"{'Increase' if window.lateness_ms else 'Set'} allowed_lateness= to get corrected results."
-    if operator.context.environment.options.idle_after_ms is not None:
-        remedy += (
-            " If a source has paused, a longer idle_after keeps the clock from advancing event time; "
-            "idle_after=None needs records in every partition."
-        )
-    return f'{remedy} Repeated runs with until="end" need finish=False.'

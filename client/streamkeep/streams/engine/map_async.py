@@ -54,7 +54,7 @@ class MapAsync(Operator):
     def emit_watermark(self, watermark: Watermark) -> None:
         if self._queue:
             # By the time it is passed on, a report that the input is idle could be outdated.
-            self._queue[-1].watermark = Watermark(watermark.time)
+            self._queue[-1].watermark = watermark._replace(idle=False)
         else:
             super().emit_watermark(watermark)
 

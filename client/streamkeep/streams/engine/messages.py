@@ -54,6 +54,8 @@ class SenderWatermark(Struct, array_like=True, tag=2):
     sender: int
     time: int
     idle: bool
+    clock_ms: int = 0
+    """As in `Watermark`. 0.8.0 neither sends nor reads it."""
 
 
 Message: TypeAlias = RecordChunk | PartialChunk | SenderWatermark

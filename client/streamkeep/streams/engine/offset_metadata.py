@@ -26,7 +26,9 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     # Older releases stored the watermark as a row's timestamp, and did not write this field. It is also None
     # if the task has no such join.
     kept: dict[str, Kept] = msgspec.field(default_factory=dict)
-    """Which closed windows can still be corrected, for each step with `allowed_lateness`."""
+    """Which closed windows can still be corrected, for each step that takes corrections."""
+    recorded: dict[str, int] = msgspec.field(default_factory=dict)
+    """The records' own time, for each of those steps that has published windows ahead of it."""
     losses: dict[str, Loss] = msgspec.field(default_factory=dict)
     """The task's recent losses. Only its first input has them."""
     digests: list[str] = msgspec.field(default_factory=list)
@@ -52,6 +54,10 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """A hash that identifies the latest snapshot of which rows were read."""
     state: dict[str, tuple[str, int]] | None = None
     """The identity and the end of each changelog, by a hash of its name. Earlier releases write none."""
+
+    def records_time(self, step: str) -> int:
+        """Return the time up to which a window step has closed its windows because of its records."""
+        return self.recorded.get(step, self.steps.get(step, NO_TIME))
 
 
 def has_skipped_rows(table: OffsetMetadata, task: Iterable[OffsetMetadata]) -> bool:

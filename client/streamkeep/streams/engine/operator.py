@@ -98,16 +98,17 @@ class Operator:
                 operator.receive(with_typed_fields(batch, batch.values) if may_lose_types else batch, side)
 
     def emit_watermark(self, watermark: Watermark) -> None:
-        watermark = Watermark(watermark.time - self.delay_ms, watermark.idle and not self.holds_results())
+        is_idle = watermark.idle and not self.holds_results()
+        watermark = Watermark(watermark.time - self.delay_ms, is_idle, watermark.clock_ms)
         for operator, side in self.outputs:
             operator.receive_watermark(watermark, side)
 
-    def watermarks(self, batch: Columns) -> Sequence[int]:
+    def watermarks(self, batch: Columns, floor: int | None = None) -> Sequence[int]:
         """Return, for each record, the event time that had been reached when the record arrived at
-        this step.
+        this step. None is below `floor`, which is by default the step's time.
         """
         # The step can be ahead of a record's own watermark if the record's input was idle.
-        watermarks, time = batch.watermarks or batch.times, self.frontier.time
+        watermarks, time = batch.watermarks or batch.times, self.frontier.time if floor is None else floor
         return (
             watermarks if min(watermarks, default=time) >= time else [max(each, time) for each in watermarks]
         )
@@ -248,7 +249,8 @@ class Operator:
         """Serialize a batch into rows, to be written to a repartition topic or buffered in a store."""
         batch, keys = self.without_oversized(*self.encode_records(batch), _ROW_OVERHEAD_BYTES)
         headers = map(tuple, batch.headers or [()] * len(batch))
-        return list(zip(keys, batch.values, batch.times, self.watermarks(batch), headers, strict=True))
+        watermarks = self.watermarks(batch, self.frontier.recorded)  # The clock must make no record late.
+        return list(zip(keys, batch.values, batch.times, watermarks, headers, strict=True))
 
     def decode_rows(
         self, rows: Sequence[Row], place: tuple[TopicPartition, Sequence[int]] | None = None

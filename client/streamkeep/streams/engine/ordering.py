@@ -87,4 +87,5 @@ class WaitForTable(InOrder):
         self.frontier.time = max(self.frontier.time, min(self._both.time, self._stream.time))
         self.on_time(self.frontier.time - 1)  # The table may get more updates of the same millisecond.
         if side == 0 or not self._stream.idle:  # Only the stream can confirm that it is idle.
-            self.emit_watermark(Watermark(self.frontier.time, self._stream.idle))
+            time = min(self.frontier.time, self._stream.time)
+            self.emit_watermark(Watermark(time, self._stream.idle, max(0, time - self._stream.recorded)))

@@ -299,7 +299,7 @@ class ProcessOperator(StatefulOperator):
             for each in returned if type(returned) is GeneratorType else _as_results(returned):
                 if type(each) is CoroutineType:
                     raise unrun_error(each)
-                results.append((instance.key, snapshot(each), time, watermark))
+                results.append((instance.key, snapshot(each), time, self._without_clock(time, watermark)))
         except Exception as error:
             results, failure = [], error
         if saved is not None:
@@ -310,6 +310,10 @@ class ProcessOperator(StatefulOperator):
                 return failure or error
         self._results += results
         return failure
+
+    def _without_clock(self, time: int, watermark: int) -> int:
+        """Return the watermark of a result. What the clock has added must not make it late for a window."""
+        return max(time, self.frontier.recorded) if watermark == self.frontier.time else watermark
 
     def _fail(self, batch: Columns, index: int, error: Exception) -> None:
         """Handle a record that failed. With errors="stop", raise at once. Otherwise defer skipping or

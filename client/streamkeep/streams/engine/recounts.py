@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator, Sequence
 
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.reducers import FoldReducer
@@ -26,9 +26,7 @@ def rolled_up_window(step: Step) -> Step | None:
     return source if is_final and not isinstance(step.config.reducer, FoldReducer) else None
 
 
-def recounted_windows(
-    step: Step, feeding: Callable[[Step], Iterable[Step]] = lambda step: step.inputs
-) -> Iterator[Step]:
+def recounted_windows(step: Step, steps: Sequence[Step]) -> Iterator[Step]:
     """Yield the window steps whose corrections or running results `step` would add to the earlier ones."""
     if step.role not in _AGGREGATING or rolled_up_window(step) is not None:
         return
@@ -41,16 +39,7 @@ def recounted_windows(
             yield each
         elif each.role is Role.LATE:
             waiting += each.inputs[0].inputs
+        elif each.role is Role.SOURCE:
+            waiting += (it for it in steps if it.role is Role.SINK and it.topic == each.topic)
         elif each.role not in (*_AGGREGATING, *_REPLACING):
-            waiting += feeding(each)
-
-
-def recount_warning(step: Step, window: Step) -> str:
-    if window.config.window.emits_updates:
-        results, remedy = "running result", 'use emit="final"'
-    else:
-        results, remedy = "correction", "replace allowed_lateness= with a longer grace="
-    return (
-        f"step '{step.name}' takes each {results} of '{window.name}' for a new record, so it counts a window "
-        f"more than once; aggregate the original records instead, or {remedy}"
-    )
+            waiting += each.inputs

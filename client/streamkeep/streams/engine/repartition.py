@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import GenericAlias
 from typing import Any
 
@@ -11,11 +11,12 @@ from streamkeep.streams.codecs import Codec, state_codec
 from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context, Write
-from streamkeep.streams.engine.lateness import report_late, report_partly_late
+from streamkeep.streams.engine.lateness import PARTLY_LATE, keep_late
 from streamkeep.streams.engine.messages import (
     Message,
     PartialChunk,
     RecordChunk,
+    Row,
     SenderWatermark,
     encode_chunks,
     encode_message,
@@ -26,6 +27,8 @@ from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import assign_windows, once_per_record
 from streamkeep.streams.errors import StateError
+from streamkeep.streams.times import NO_TIME
+from streamkeep.streams.windows import WindowSpec
 
 _MAX_IRREGULAR_KEYS = 10_000
 _CHUNK_RECORDS = 32
@@ -69,9 +72,8 @@ class Sender(Operator):
     def emit_watermark(self, watermark: Watermark) -> None:
         if self.step.config.sends_watermarks:
             # Readers must learn that this sender was active, even if it is idle again by the commit.
-            self._watermark = Watermark(
-                watermark.time, watermark.idle and (self._watermark is None or self._watermark.idle)
-            )
+            was_idle = self._watermark is None or self._watermark.idle
+            self._watermark = watermark._replace(idle=watermark.idle and was_idle)
 
     def flush(self) -> None:
         watermarks = (
@@ -101,7 +103,8 @@ class CombiningSender(Sender):
     A pre-aggregated result cannot express a deletion. If the user's aggregation function deletes a key's
     state by returning None, that key's records since the last commit are therefore sent individually. So
     are those of a key with a value of an unexpected type, because the error policy applies to single records,
-    and only the reader knows which of them fit the key's state.
+    and only the reader knows which of them fit the key's state. Likewise, only the reader knows whether a
+    closed window still takes records, and it must have them whole to keep those that are too late.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -124,6 +127,38 @@ class CombiningSender(Sender):
         """The input batches since the last commit, with their encoded keys and the indexes of late or failed
         records.
         """
+        self._delayed: list[Row] = []
+        """The records since the last commit whose windows may have closed."""
+        self._silent_until = NO_TIME
+        """How far the reader's time may have come while this task had no records."""
+
+    def emit_watermark(self, watermark: Watermark) -> None:
+        if watermark.clock_ms:
+            self._silent_until = watermark.time + (self.context.environment.options.idle_after_ms or 0)
+        super().emit_watermark(watermark)
+
+    def _assign(
+        self, window: WindowSpec, batch: Columns, keys: list[bytes]
+    ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
+        """Return the indexes of the records to combine, by window start and key, and those of the others."""
+        closed = max(self.frontier.recorded, self._silent_until)
+        if self.context.environment.options.finish is not None and not window.lateness_ms:
+            # The end of the previous run may have closed the windows that it had begun.
+            closed = max(closed, self.context.resumed_time + window.size_ms + window.grace_ms)
+        uncorrected = replace(window, lateness_ms=0)
+        groups, delayed, partly = assign_windows(
+            uncorrected, keys, batch.times, self.watermarks(batch, closed)
+        )
+        if not (delayed or partly):
+            return groups, []
+        whole = {index for index in delayed if self._can_send(batch.values[index])}
+        self._delayed += self.encode_rows(batch.take(sorted(whole))) if whole else ()
+        watermarks = self.watermarks(batch, self.frontier.recorded)
+        groups, late, partly = assign_windows(window, keys, batch.times, watermarks)
+        keep_late(self, batch, [index for index in late if index not in whole])
+        keep_late(self, batch, [index for index in partly if index not in whole], PARTLY_LATE)
+        rest = ((group, [it for it in indexes if it not in whole]) for group, indexes in groups.items())
+        return {group: indexes for group, indexes in rest if indexes}, [*whole, *late]
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
@@ -132,12 +167,8 @@ class CombiningSender(Sender):
         if window is None:
             groups = {(0, key): indexes for key, indexes in group_indexes(keys).items()}
         else:
-            groups, late, partly_late = assign_windows(window, keys, batch.times, self.watermarks(batch))
-            if partly_late:
-                report_partly_late(self, window, batch.times[partly_late[0]])
-            if late:
-                report_late(self, window, len(late), batch.times[late[0]])
-            dropped.update(late)
+            groups, others = self._assign(window, batch, keys)
+            dropped.update(others)
         if self._can_delete or self._can_mismatch:
             self._batches.append((batch, keys, dropped))
         add, fail, time_at = self._reducer.add, once_per_record(self.fail, dropped), batch.times.__getitem__
@@ -204,6 +235,12 @@ class CombiningSender(Sender):
             if partial[2] is not None and group[1] not in singly:
                 rows[hashes[group[1]] % count].append(group + partial)
         self._partials, self._singly, self._batches = {}, set(), []
+        if self._delayed:  # They follow the partial results, which have their windows' earlier records.
+            self._write(self._chunk)
+            for row in self._delayed:
+                rows[hashes[row[0]] % count].append(row)
+            self._write(RecordChunk)
+            self._delayed = []
         super().flush()
 
     def _chunk(self, rows: list[Any]) -> Message:

@@ -241,6 +241,8 @@ class Task:
             try:
                 operator.flush()
                 if isinstance(operator, StatefulOperator) and (changes := operator.store.take_changes()):
+                    if isinstance(operator, FixedWindows):
+                        operator.weigh(changes)
                     changelog = TopicPartition(step.topic, self.context.partition)
                     yield StateChange(
                         changelog, operator.store.backend, changes, self.retained.get(step.topic)
@@ -251,11 +253,16 @@ class Task:
     def _offsets(self) -> dict[TopicPartition, CommittedOffset]:
         steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.uses_time}
         dated = max((each.watermark_dated for each in self._lookups), default=None)
-        kept = {each.step.name: each.kept() for each in self._windows if each.window.lateness_ms}
+        corrected = {each.step.name: each for each in self._windows if each.window.lateness_ms}
+        kept = {name: each.kept() for name, each in corrected.items()}
+        recorded = {
+            name: it.frontier.recorded for name, it in corrected.items() if it.frontier.recorded < steps[name]
+        }
         retries = sorted(map(short_name, self.context.retries))
         offsets = {}
         for each in self.inputs:
             progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
+            progress.recorded = recorded
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
@@ -282,14 +289,19 @@ class Task:
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
                 each.lead_in_end = progress.lead_in_end
+                self.context.resumed_time = max(self.context.resumed_time, progress.time)
             for operator in self._stateful:
                 operator.frontier.time = max(
                     operator.frontier.time, progress.steps.get(operator.step.name, NO_TIME)
                 )
+            for windows in self._windows:
+                windows.frontier.recorded = max(
+                    windows.frontier.recorded, progress.records_time(windows.step.name)
+                )
         for source in self.sources:
             source.has_skipped = has_skipped_rows(self.resumed[source.step], self.resumed.values())
         for windows in self._windows:
-            windows.committed = _last_kept(windows.step.name, offsets.values())
+            windows.committed = _last_kept(windows.step.name, self.resumed.values())
         dated = metadata_of(offsets[self.inputs[0].topic_partition]).watermark_dated
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
@@ -298,11 +310,11 @@ class Task:
             operator.resume()
 
 
-def _last_kept(step: str, offsets: Iterable[CommittedOffset]) -> Kept | None:
+def _last_kept(step: str, inputs: Iterable[OffsetMetadata]) -> Kept | None:
     """Return what a window step kept at the last commit. An input that the program did not read for a while
     has the metadata of an earlier one.
     """
-    known = [each for each in map(metadata_of, offsets) if step in each.steps]
+    known = [each for each in inputs if step in each.steps]
     time = max((each.steps[step] for each in known), default=NO_TIME)
     kept = [each.kept.get(step) for each in known if each.steps[step] == time]
     return None if None in kept else max(filter(None, kept), default=None)

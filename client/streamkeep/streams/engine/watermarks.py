@@ -21,6 +21,12 @@ class Watermark(NamedTuple):
 
     time: int
     idle: bool = False
+    clock_ms: int = 0
+    """How much of `time` the clock has added during a silence. The next record takes it back."""
+
+    @property
+    def recorded(self) -> int:
+        return self.time - self.clock_ms
 
 
 class Frontier:
@@ -32,37 +38,56 @@ class Frontier:
 
     def __init__(self, inputs: Iterable[int]) -> None:
         self.time = NO_TIME
-        self._times = dict.fromkeys(inputs, NO_TIME)
+        """The step's event time, which never goes back."""
+        self.follows_clock = True
+        """If False, only the records and the step itself advance `time`."""
+        self.recorded = NO_TIME
+        """The time that the records alone have reached."""
+        self.now = NO_TIME
+        """That time, plus what the clock adds while the inputs are silent."""
+        self._marks = dict.fromkeys(inputs, Watermark(NO_TIME))
         self._idle: set[int] = set()
         self._confirmed: set[int] = set()
-        self._candidates: deque[int] = deque()
+        self._candidates: deque[tuple[int, int]] = deque()
+        self._passed = NO_TIME
+        """The time up to which the idle inputs have agreed to be left out."""
 
     def update(self, source: int, watermark: Watermark) -> Watermark | None:
         """Record the watermark of the input `source`, and return the combined watermark of all inputs.
 
         Return None while waiting for idle inputs to confirm that they are still idle.
         """
-        self._times[source] = watermark.time
-        self.time = max(self.time, min(self._times.values()))
-        if not watermark.idle:
-            if source in self._idle:
-                self._idle.remove(source)
-                self._confirmed.clear()
-                self._candidates.clear()
-            return Watermark(self.time)
-        self._idle.add(source)
-        self._confirmed.add(source)
-        return self._end_round() if self._confirmed == self._idle else None
+        before = self._marks.get(source, watermark)
+        self._marks[source] = watermark
+        if (before.idle and not watermark.idle) or (before.clock_ms and watermark.time < before.time):
+            self._confirmed.clear()
+            self._candidates.clear()
+            self._passed = NO_TIME
+        (self._idle.add if watermark.idle else self._idle.discard)(source)
+        is_awaited = watermark.idle and not self._confirm(source)
+        marks, is_idle = self._marks.values(), len(self._idle) == len(self._marks)
+        self.recorded = max(self.recorded, min(each.recorded for each in marks))
+        # When one input resumes, the others' backlogs may be just behind, so their clocks no longer count.
+        slowest = min(each.recorded if each.idle and not is_idle else each.time for each in marks)
+        self.now = max(self.recorded, self._passed, slowest)
+        self.time = max(self.time, self.now if self.follows_clock else self.recorded)
+        return None if is_awaited else Watermark(self.now, is_idle, self.now - self.recorded)
 
     def behind(self, lead_ms: int) -> list[int]:
         """Return the inputs whose time is at least `lead_ms` before that of another."""
-        newest = max(self._times.values(), default=NO_TIME)
-        return [source for source, time in self._times.items() if max(time, NO_TIME) + lead_ms <= newest]
+        newest = max((each.time for each in self._marks.values()), default=NO_TIME)
+        return [it for it, each in self._marks.items() if max(each.time, NO_TIME) + lead_ms <= newest]
 
-    def _end_round(self) -> Watermark:
+    def _confirm(self, source: int) -> bool:
+        """Note that an input is still idle. Return True if that ends a round, in which all of them were."""
+        self._confirmed.add(source)
+        if self._confirmed != self._idle:
+            return False
         self._confirmed.clear()
-        active = [time for source, time in self._times.items() if source not in self._idle]
-        self._candidates.append(min(active) if active else max(self._times.values()))
+        active = [each for each in self._marks.values() if not each.idle]
+        pick, marks = (min, active) if active else (max, list(self._marks.values()))
+        self._candidates.append((pick(each.time for each in marks), pick(each.recorded for each in marks)))
         if len(self._candidates) > _ROUNDS:
-            self.time = max(self.time, self._candidates.popleft())
-        return Watermark(self.time, idle=not active)
+            self._passed, recorded = self._candidates.popleft()
+            self.recorded = max(self.recorded, recorded)
+        return True

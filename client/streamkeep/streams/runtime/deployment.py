@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
 from streamkeep._topics.dead_letters import TOPIC_SETTINGS as LETTER_SETTINGS
+from streamkeep._topics.denials import surely_unwritable
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.member import Member
 from streamkeep.streams.engine.context import Write
@@ -36,11 +37,11 @@ from streamkeep.streams.topology.reprocessing import read_from
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import TopicExistsError
+from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError, TopicExistsError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.settings.topic import retained_for
-from streamkeep_common.topics import offsets_topic
+from streamkeep_common.topics import late_topic, offsets_topic
 from streamkeep_common.waiting import WAIT_MS, given_names, is_unset
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic
 
@@ -123,17 +124,19 @@ class RetentionWarnings:
 
 
 class ChosenTopics:
-    """Creates the output topics that a function chooses, when their first records are written."""
+    """Creates the output topics that a function chooses, and that of late records, at their first use."""
 
     def __init__(
-        self, admin: ClusterAdmin, layout: Layout, named: Iterable[str], retention: RetentionWarnings
+        self, client: Client, layout: Layout, named: Iterable[str], retention: RetentionWarnings
     ) -> None:
         self.named = frozenset(named)
         """The application's other topics, which it creates only when it starts."""
-        self._admin = admin
+        self._client = client
+        self._admin = ClusterAdmin(client)
         self._layout = layout
         self._chosen: set[str] = set()
         self._retention = retention
+        self._is_late_denied = False
 
     async def ensure(self, topic: str) -> None:
         if topic in self.named or topic in self._chosen:
@@ -144,6 +147,24 @@ class ChosenTopics:
             await _create(self._admin, [NewTopic(name=topic, partitions=count, settings=settings)])
         await self._retention.load(self._admin, [topic])
         self._chosen.add(topic)
+
+    async def can_keep_late(self) -> bool:
+        """Create the topic of late records. A refusal is no reason to stop, and is logged only once."""
+        topic = late_topic(self._layout.graph.app)
+        if topic not in self._chosen and not self._is_late_denied:
+            try:
+                if not await partition_counts(self._admin, [topic]):
+                    await _create(self._admin, [NewTopic(name=topic, partitions=1, settings=LETTER_SETTINGS)])
+                if await surely_unwritable(self._client, [topic]):
+                    raise AuthorizationFailedError("this principal may not write to it")
+                self._chosen.add(topic)
+            except StreamkeepError as error:
+                if error.retriable:
+                    raise
+                self._is_late_denied = True
+                text = "topic '%s' keeps no late records until this is mended and the process restarts: %s"
+                warn(_logger, WarningCode.LATE_RECORDS, text, topic, error.message)
+        return topic in self._chosen
 
     def forget(self) -> bool:
         """Look each chosen topic up again, since one may have been deleted. Return False if there is none."""
@@ -208,7 +229,7 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
     client_id += _placement_suffix(graph, current)
     retention = RetentionWarnings()
-    chosen = ChosenTopics(admin, layout, plan.named, retention)
+    chosen = ChosenTopics(client, layout, plan.named, retention)
     letter_bytes = await _letter_bytes(admin, options, plan.existing)
     await check_members(registry, client.clock, lambda other: other == client_id)
     others = {registry.topic: _COMPACTED, offsets_topic(graph.app): offset_copies.SETTINGS} | (

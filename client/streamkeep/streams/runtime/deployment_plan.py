@@ -48,6 +48,7 @@ from streamkeep.streams.topology.changes import (
 from streamkeep.streams.topology.code_changes import describe_code_changes
 from streamkeep.streams.topology.consent import ask_consent
 from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.late_results import lateness_refusals
 from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep.streams.topology.output_checks import Cleanup, check_forms, check_outputs
 from streamkeep.streams.topology.reprocessing import plan_lead_in
@@ -122,6 +123,7 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
     existing = await partition_counts(admin, named + recorded)
     looked_up = (topic for topic in graph.global_topics if topic not in graph.output_topics)
     with refusing_together(graph.refusals) as refusals:
+        refusals.extend(lateness_refusals(graph.steps, lacks_finish=options.lacks_finish))
         refusals.extend(await _check_topic_settings(admin, graph, existing))
         await _check_none_hidden(admin, graph.app, [*external_topics(graph), *looked_up, *recorded], existing)
         layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})

@@ -36,7 +36,7 @@ async def find_open_windows(client: Client, app: str, about: About) -> dict[str,
     for topic, count in (await partition_counts(ClusterAdmin(client), windows)).items():
         step, closed = windows[topic].step, dict.fromkeys(range(count), NO_TIME)
         for each, at in offsets.items():
-            if (time := metadata_of(at).steps.get(step, NO_TIME)) >= 0:
+            if (time := metadata_of(at).records_time(step)) >= 0:
                 closed[each.partition] = max(time, closed.get(each.partition, NO_TIME))
         now = OpenWindows(closed, await _first_stored(client, topic, windows[topic], closed))
         found[step] = now.after(found[step]) if step in found else now

@@ -6,7 +6,6 @@ from collections.abc import Container, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from streamkeep.streams.engine.recounts import recount_warning, recounted_windows
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import (
     About,
@@ -61,14 +60,10 @@ def describe_changes(
 ) -> list[Change]:
     """`existing` are the topics that exist before the deployment. `renewed` and `read` are as in `Plan`."""
     if stored is None:
-        return [
-            Change("it starts for the first time, and reads its inputs from the beginning"),
-            *_recounts(layout),
-        ]
+        return [Change("it starts for the first time, and reads its inputs from the beginning")]
     changes = list(_topic_changes(layout, stored, current, read))
     kept = without_topics(stored, renewed)
     changes += _undone(kept, current)
-    changes += _recounts(layout)
     is_reset = stored.reset_stage is ResetStage.AWAITING_START
     if is_reset:
         changes += _reprocessing(layout, current)
@@ -140,13 +135,6 @@ def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> I
                 f"topic '{sink.topic}' keeps any earlier group that now has no rows; {remedy}",
                 WarningCode.STALE_RESULTS_KEPT,
             )
-
-
-def _recounts(layout: Layout) -> Iterator[Change]:
-    for step in layout.graph.steps:
-        for each in recounted_windows(step, layout.feeding):
-            if each.config.window.lateness_ms or each.config.window.emits_updates:
-                yield Change(recount_warning(step, each), WarningCode.WINDOW_RECOUNTED)
 
 
 def filled_outputs(layout: Layout, stored: About) -> list[Step]:

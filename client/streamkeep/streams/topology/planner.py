@@ -17,6 +17,7 @@ from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.errors import Refusal, TopologyError
 from streamkeep.streams.options import internal_topic
 from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.late_results import with_default_lateness
 
 ORDERED = ".ordered"
 """What follows a step's name in that of its ordering buffer."""
@@ -63,13 +64,14 @@ def plan(
 
 
 def _marked(steps: list[Step], inherited: Container[str]) -> list[Step]:
-    """Return copies of the declared steps, with `is_inherited` set."""
+    """Return copies of the declared steps, with `is_inherited` and the defaults that depend on it."""
     marked: dict[Step, Step] = {}
     for step in steps:
         inputs = tuple(marked[each] for each in step.inputs)
         is_recorded = step.role is Role.SOURCE or step.role in STATEFUL
         is_inherited = step.topic in inherited if is_recorded else all(each.is_inherited for each in inputs)
-        marked[step] = replace(step, inputs=inputs, is_inherited=is_inherited)
+        config = step.config if is_inherited else with_default_lateness(step, steps)
+        marked[step] = replace(step, inputs=inputs, is_inherited=is_inherited, config=config)
     return list(marked.values())
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from streamkeep.streams.engine.state.store import Store, split_timed_key, timed_key
 from streamkeep.streams.engine.state.timers import Timers
+from streamkeep.streams.times import NO_TIME
 
 
 class Timeline:
@@ -36,6 +37,14 @@ class Timeline:
         """Return the times of the key's entries in a range, both ends included."""
         times = self._times.get(key, [])
         return times[bisect_left(times, earliest) : bisect_right(times, latest)]
+
+    def earliest(self) -> int | None:
+        """Return a time before which there is no entry, or None if there is none at all."""
+        return self._oldest.earliest()
+
+    def latest(self, limit: int) -> int:
+        """Return the time of the newest entry that is not after `limit`, or NO_TIME."""
+        return max((it for times in self._times.values() for it in times if it <= limit), default=NO_TIME)
 
     def remove(self, time: int, key: bytes) -> None:
         self._store.put(timed_key(time, key), None)

@@ -1,4 +1,4 @@
-"""The operator for windows over the results of a window with `allowed_lateness`."""
+"""The operator for windows over the results of a window that takes corrections."""
 
 from __future__ import annotations
 
@@ -18,10 +18,6 @@ from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows, once_per_record
 from streamkeep.streams.times import NO_TIME
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 _SETTLED = NO_TIME
 """The time under which the part is stored that combines the results that can no longer be replaced."""
@@ -78,6 +74,9 @@ class Rollup(FixedWindows):
         changed: dict[tuple[int, bytes], None] = {}
         for (start, key), indexes in groups.items():
             for index in indexes:
+                if (settled := self._part(start, key, _SETTLED)) and batch.times[index] <= settled[0]:
+                    late.append(index)  # Its earlier result, from before a reset, cannot be replaced.
+                    continue
                 own = made_of.get(batch.row(index), [])
                 part = self.reducer.add(None, records, own, fail) if own else None
                 try:
@@ -88,7 +87,7 @@ class Rollup(FixedWindows):
                     self._replace(start, key, batch.times[index], None)
                     changed[start, key] = None
         self._emit_updates(changed, empty=self.step.config.reducer.empty_state)
-        self.emit_late(records, [each for index in late for each in made_of.get(batch.row(index), ())])
+        self.emit_late(records, sorted({each for it in late for each in made_of.get(batch.row(it), ())}))
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
         if side == 0:
@@ -96,8 +95,6 @@ class Rollup(FixedWindows):
 
     def _replace(self, start: int, key: bytes, time: int, part: Any) -> bool:
         """Set the part for the result with this time, and return whether the window has been updated."""
-        if (settled := self._part(start, key, _SETTLED)) and time <= settled[0]:
-            self._warn_of_recount()
         if part is None and self._part(start, key, time) is None:
             return False
         newest, state = self._load(start, key)
@@ -142,19 +139,6 @@ class Rollup(FixedWindows):
         for key in (*self._stored[start], *self._changed.get(start, ())):
             self._drop_parts(start, key)
         super()._delete(start)
-
-    def _warn_of_recount(self) -> None:
-        if self.context.environment.may_warn("unknown part", self.step.name):
-            warn(
-                _logger,
-                WarningCode.WINDOW_RECOUNTED,
-                "step '%s' may count a window of '%s' twice, because its earlier result is from before an "
-                "upgrade or a reset, and cannot be replaced. Later windows are right. To repair this one, "
-                "use `streamctl streams reset %s --to-datetime TIME`.",
-                self.step.name,
-                self.source.step.name,
-                self.context.environment.options.name,
-            )
 
 
 def _part_key(start: int, key: bytes, time: int) -> bytes:

@@ -10,7 +10,7 @@ from typing import Any
 
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.lateness import report_partly_late
+from streamkeep.streams.engine.lateness import PARTLY_LATE, keep_late
 from streamkeep.streams.engine.reducers import MismatchError
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.engine.state.timers import Timers
@@ -36,25 +36,28 @@ class SessionWindows(WindowOperator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
         gap_ms = self.window.size_ms
-        closed, updates, late = [], [], []
+        closed, updates, late, partly_late = [], [], [], []
         for index, watermark in enumerate(self.watermarks(batch)):
             closed += self._close(watermark)
             if batch.times[index] + gap_ms + self.window.grace_ms <= watermark:
                 late.append(index)
                 continue
             if batch.times[index] + self.window.grace_ms < watermark:
-                report_partly_late(self, self.window, batch.times[index])
+                sessions = self.store.get(keys[index])
+                if not sessions or batch.times[index] < sessions[0][0]:  # It may belong to a closed one.
+                    partly_late.append(index)
             if (session := self._add(keys[index], batch, index)) and self.window.emits_updates:
                 updates.append((keys[index], *snapshot(session), session[1] - gap_ms))
         self.emit_results(closed, final=True)
         self.emit_results(updates, final=False)
         self.emit_late(batch, late)
+        keep_late(self, batch, partly_late, PARTLY_LATE)
 
     def on_time(self, time: int) -> None:
         self.emit_results(self._close(time), final=True)
 
-    def holds_results(self) -> bool:
-        return bool(self._first_ends)
+    def next_closing(self) -> int | None:
+        return None if (end := self._first_ends.earliest()) is None else end + self.window.grace_ms
 
     def open_ends(self, latest: int) -> Iterable[int]:
         ends = (end for key in self._first_ends for _, end, _ in self.store.get(key))

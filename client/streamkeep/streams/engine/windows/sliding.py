@@ -67,8 +67,8 @@ class SlidingWindows(WindowOperator):
         self._close(time - self.window.grace_ms)
         self._slices.expire(time - self.window.grace_ms - self.window.size_ms)
 
-    def holds_results(self) -> bool:
-        return bool(self._open)
+    def next_closing(self) -> int | None:
+        return None if (end := self._open.earliest()) is None else end + self.window.grace_ms
 
     def open_ends(self, latest: int) -> Iterable[int]:
         return (time + 1 for time, _ in map(split_timed_key, self._open) if time <= latest)

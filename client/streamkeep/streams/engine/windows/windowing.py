@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 from typing import Any, NamedTuple
@@ -12,23 +12,29 @@ from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.added_aggregates import reducer_codec
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.lateness import report_late, report_partly_late, report_recounts
+from streamkeep.streams.engine.lateness import LATE, PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.messages import Partial
-from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
 from streamkeep.streams.engine.state.history import RESERVED
-from streamkeep.streams.engine.state.store import split_timed_key, timed_key
+from streamkeep.streams.engine.state.store import Changes, split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.streams.windows import Window, WindowSpec, local_day
+from streamkeep_common.limits import MIB
 
 Result = tuple[bytes, int, int, Any, int]
 """A window's key, start, end and state, and the timestamp for its result record."""
 
+CORRECTION_BUDGET_BYTES = 128 * MIB
+"""How much memory all tasks of a step give to closed windows, unless it has `allowed_lateness`."""
+_ENTRY_BYTES = 240
+"""The memory of a key's window in the store and its index, beyond the bytes of its key and state."""
+
 
 class Kept(NamedTuple):
-    """What a step with `allowed_lateness` commits, so that it never reopens a window whose state is gone."""
+    """What a step that keeps closed windows commits, so that it never reopens a window whose state is gone."""
 
     expired: int
     """The windows that end at or before this time are deleted."""
@@ -36,7 +42,7 @@ class Kept(NamedTuple):
     """Whether the store has windows. If it is then found empty, the step was reset."""
 
 
-class WindowOperator(StatefulOperator, ABC):
+class WindowOperator(ClosingOperator):
     """The base class of window operators. A window closes when event time reaches its end plus the grace
     period."""
 
@@ -95,12 +101,12 @@ class WindowOperator(StatefulOperator, ABC):
         return headers if any(headers) else None
 
     def emit_late(self, batch: Columns, indexes: Sequence[int]) -> None:
-        """Pass late records to the program if it reads them, and otherwise report that they are lost."""
+        """Pass late records to the program if it reads them, and otherwise keep them in a topic."""
         if indexes and self.late is not None and self.late.outputs:
             self.context.environment.metrics.late += len(indexes)
             self.late.emit(batch.take(indexes))
-        elif indexes:
-            report_late(self, self.window, len(indexes), batch.times[indexes[0]])
+        else:
+            keep_late(self, batch, indexes)
 
     def emit_watermark(self, watermark: Watermark) -> None:
         super().emit_watermark(watermark)
@@ -113,8 +119,9 @@ class FixedWindows(WindowOperator):
     state and the time of the newest record.
 
     A window is written to the state store only if it is still open at a commit. When old data is processed,
-    most windows close sooner and are never written. With `allowed_lateness`, a closed window is kept until it
-    expires, and emits its result again whenever it changes.
+    most windows close sooner and are never written. With a lateness, a closed window is kept until it
+    expires, and emits its result again whenever it changes. Only the records' times expire it, never the
+    clock or the end of a run.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -128,9 +135,18 @@ class FixedWindows(WindowOperator):
         self._stored: dict[int, dict[bytes, None]] = {}
         """For each window's start, the keys that have an entry in the store."""
         self._changed: dict[int, dict[bytes, tuple[int, Any]]] = {}
+        self._budget_bytes = 0
+        """This task's share of the budget, or 0 if the step has none."""
+        if self.window.lateness_ms and not self.window.states_lateness:
+            self._budget_bytes = max(1, CORRECTION_BUDGET_BYTES // context.environment.partitions[step])
+        self._sizes: dict[int, int] = {}
+        """For each window's start, the memory that its committed entries take, if the step has a budget."""
+        self._size_bytes = 0
 
     def resume(self) -> None:
         parts = []
+        for stored, data in self.store.backend.items() if self._budget_bytes else ():
+            self._weigh(stored, _memory_of(stored, data))
         for stored in self.store.backend:
             if stored.startswith(RESERVED):
                 parts.append(stored)
@@ -141,8 +157,8 @@ class FixedWindows(WindowOperator):
         for start in self._stored:
             self._schedule(start)
         self._expired = self.frontier.time - self.window.grace_ms
-        if self.committed is not None and self.committed.has_state == bool(self._stored):
-            self._expired = max(self.committed.expired, self.frontier.time - self.window.accepts_ms)
+        if self.window.lateness_ms and self.committed and self.committed.has_state == bool(self._stored):
+            self._expired = self.committed.expired
 
     def resume_parts(self, stored_keys: list[bytes]) -> None:
         """Delete what the step has stored as a `Rollup`, because its input no longer has corrections."""
@@ -161,12 +177,9 @@ class FixedWindows(WindowOperator):
         self, batch: Columns, keys: Sequence[bytes]
     ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
         """Return the records' indexes by window start and key, and the indexes of the late records."""
-        watermarks = self.watermarks(batch)
-        if (floor := self._expired + self.window.accepts_ms) > self.frontier.time:  # The lateness has grown.
-            watermarks = [max(each, floor) for each in watermarks]
+        watermarks = self.watermarks(batch, self._expired + self.window.accepts_ms)
         groups, late, partly_late = assign_windows(self.window, keys, batch.times, watermarks)
-        if partly_late:
-            report_partly_late(self, self.window, batch.times[partly_late[0]])
+        keep_late(self, batch, partly_late, PARTLY_LATE)
         return groups, late
 
     def receive(self, batch: Columns, _side: int) -> None:
@@ -185,7 +198,9 @@ class FixedWindows(WindowOperator):
         updated = []
         for start, key, records, time, partial in self.canonical_partials(partials):
             if self.window.end_of(start) <= self._expired:
-                report_late(self, self.window, records, time)
+                rest = Columns([self.step.key.decode(key)], [self.reducer.result(partial)], [time])
+                self.context.environment.metrics.late += records - 1
+                keep_late(self, rest, [0], f"{LATE}, as the aggregate of {records} record(s)")
                 continue
             newest, state = self._load(start, key)
             try:
@@ -196,13 +211,42 @@ class FixedWindows(WindowOperator):
         self._emit_updates(updated)
 
     def on_time(self, time: int) -> None:
-        self._expired = max(self._expired, time - self.window.accepts_ms)
-        self._close(time - self.window.grace_ms, self._expired)
-        while self._closed and self.window.end_of(self._closed[0]) <= self._expired:
+        window, recorded = self.window, self.frontier.recorded
+        self._expired = max(self._expired, (recorded if window.lateness_ms else time) - window.accepts_ms)
+        if self._earliest_start is not None:  # After a reset to a time, the earlier windows are incomplete.
+            last_omitted = window.end_of(max(0, self._earliest_start - 1))
+            self._expired = max(self._expired, min(last_omitted, time - window.grace_ms))
+        self._close(time - window.grace_ms, self._expired)
+        while self._closed and self._must_expire(end := window.end_of(self._closed[0])):
+            self._expired = max(self._expired, end)
             self._delete(heappop(self._closed))
 
+    def _must_expire(self, end: int) -> bool:
+        """Return whether the oldest closed window, which has this end, can no longer be kept."""
+        if end <= self._expired:
+            return True
+        if self._size_bytes <= self._budget_bytes or end + self.window.grace_ms > self.frontier.recorded:
+            return False
+        return self._size_bytes - sum(self._sizes.get(each, 0) for each in self._starts) > self._budget_bytes
+
+    def weigh(self, changes: Changes) -> None:
+        """Account for the changes of a commit, before they are applied to the store."""
+        before = self.store.backend.get
+        for stored, data in changes.items() if self._budget_bytes else ():
+            self._weigh(stored, _memory_of(stored, data) - _memory_of(stored, before(stored)))
+
+    def _weigh(self, stored: bytes, added_bytes: int) -> None:
+        start, _ = split_timed_key(stored.removeprefix(RESERVED))
+        if added_bytes > 0 or start in self._sizes:  # A deleted window was subtracted as a whole.
+            self._sizes[start] = self._sizes.get(start, 0) + added_bytes
+            self._size_bytes += added_bytes
+
     def close_future(self) -> None:
-        self._close(END_OF_TIME, END_OF_TIME)
+        future = list(self._starts)
+        # A window that takes corrections stays open, because a later result must have all its records.
+        self._close(END_OF_TIME, NO_TIME if self.window.lateness_ms else END_OF_TIME)
+        if self.window.lateness_ms and future:
+            self._starts, self._closed = future, sorted(set(self._closed).difference(future))
 
     def _close(self, last_end: int, expired: int) -> None:
         """Emit the open windows that end by `last_end`, and keep those that end after `expired`."""
@@ -225,6 +269,7 @@ class FixedWindows(WindowOperator):
 
     def _delete(self, start: int) -> None:
         self._changed.pop(start, None)
+        self._size_bytes -= self._sizes.pop(start, 0)
         for key in self._stored.pop(start):
             self.store.put(timed_key(start, key), None)
 
@@ -244,8 +289,8 @@ class FixedWindows(WindowOperator):
                 self.store.put(timed_key(start, key), None if entry[1] is None else entry)
         self._changed.clear()
 
-    def holds_results(self) -> bool:
-        return bool(self._starts)
+    def next_closing(self) -> int | None:
+        return self.window.end_of(self._starts[0]) + self.window.grace_ms if self._starts else None
 
     def open_ends(self, latest: int) -> Iterable[int]:
         return (self.window.end_of(start) for start in self._starts if start <= latest)
@@ -281,9 +326,11 @@ class FixedWindows(WindowOperator):
                 for start, key, end in ends
                 if (state := self._changed[start][key][1]) is not None or empty is not None
             ]
-            if corrections:
-                report_recounts(self)
             self.emit_results(corrections, final=True)
+
+
+def _memory_of(stored: bytes, data: bytes | None) -> int:
+    return 0 if data is None else _ENTRY_BYTES + 2 * len(stored) + len(data)
 
 
 def assign_windows(
