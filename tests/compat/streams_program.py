@@ -16,7 +16,9 @@ clicks.window(tumbling("1h")).count(name="rows").to_rows("hour-rows", key="page"
 clicks.join(app.table("titles", key=str, value=str), lambda _, title: [title]).to("titled")
 
 orders = app.table("orders", key=str, value=dict)
-orders.group_by(lambda order: order["city"]).agg(name="cities", n=count()).to("cities")
+orders.group_by(lambda order: order["city"]).agg(name="cities", n=count(), fees=total(lambda _: None)).to(
+    "cities"
+)
 orders.group_by(lambda order: order["city"], nulls="group").agg(name="places", n=count()).to("places")
 customers = app.table("customers", key=str, value=str)
 orders.join(customers, lambda _, name: [name], on=lambda order: order["customer"]).to("named")

@@ -54,7 +54,7 @@ class Shop:
                 )
                 self.expected["named"][key].append(["Ann"])
                 self.expected["places"][city or TEXT_NULL.decode()].append({"n": self.rounds})
-            self.expected["cities"]["Oslo"].append({"n": self.rounds})
+            self.expected["cities"]["Oslo"].append({"n": self.rounds, "fees": 0})
         self.wait_for_results()
 
     def send_late_click(self):

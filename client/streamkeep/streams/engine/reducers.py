@@ -199,6 +199,7 @@ class AggReducer(Reducer):
         self.kinds = {name: aggregates[name].kind for name in names}
         self.earlier_names: Sequence[tuple[str, ...]] = ()
         """The aggregates that stored states may have instead. It is set when the application is deployed."""
+        self.is_inherited = False
         self._aggregates = [aggregates[name] for name in names]
         self._results = [(name, each.result, names.index(name)) for name, each in aggregates.items()]
         inputs = [each.input_type or (Any if each.of else value_type) for each in self._aggregates]
@@ -243,7 +244,13 @@ class AggReducer(Reducer):
         )
 
     def result(self, state: Any) -> dict[str, Any]:
-        return {name: result(state[position]) for name, result, position in self._results}
+        row = {name: result(state[position]) for name, result, position in self._results}
+        return with_zero_totals(row, self.kinds) if self.is_inherited else row
+
+
+def with_zero_totals(row: dict[str, Any], kinds: Mapping[str, str]) -> dict[str, Any]:
+    """Give a total of no values the 0 that the results of an inherited step have always had."""
+    return row | {name: 0 for name, kind in kinds.items() if kind == "total" and row[name] is None}
 
 
 class CheckedReducer(Reducer):

@@ -13,6 +13,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.member import Member
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.fill_work import FillPlan
+from streamkeep.streams.engine.grouping.groups import Grouping
 from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.key_checks import key_offset
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation
@@ -275,12 +276,15 @@ def _log_change(app: str, change: Change) -> None:
 
 
 def keep_formats(graph: Graph, recorded: About) -> None:
-    """Make the codecs write keys and stored values as the release did that created the application, and
-    read the states that earlier versions of the program have stored.
+    """Write keys, stored values and totals as the release did that created the application, and read the
+    states that earlier versions of the program have stored.
     """
     for step in graph.steps:
         if isinstance(step.config, Aggregation) and isinstance(step.config.reducer, AggReducer):
             step.config.reducer.earlier_names = recorded.internal[step.topic].earlier_aggregates
+            step.config.reducer.is_inherited = step.is_inherited
+        elif isinstance(step.config, Grouping):
+            step.config.is_inherited = step.is_inherited
     for stored_json in filter(None, (step.value.stored for step in graph.steps)):
         stored_json.prefers_plain = recorded.prefers_plain_values
     looked_up = (step.config[2] for step in graph.steps if step.operator is GlobalLookup)

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.grouping.reversible import Count, Listing, Tally
-from streamkeep.streams.engine.reducers import aggregates_trait
+from streamkeep.streams.engine.reducers import aggregates_trait, with_zero_totals
 from streamkeep.streams.null_keys import with_null_key
 from streamkeep_common.limits import KIB
 
@@ -63,6 +63,7 @@ class Grouping:
     """The configuration of the aggregate `name`."""
 
     max_values_bytes = MAX_CONTRIBUTION_BYTES
+    is_inherited = False
 
     def __init__(self, name: str, keys: GroupKeys, aggregates: Mapping[str, Count]) -> None:
         self.name = name
@@ -88,7 +89,8 @@ class Grouping:
         return None if group.emitted is None else self.compute(group)
 
     def compute(self, group: Group) -> dict[str, Any]:
-        return {name: each.result(group.tallies.get(name, {})) for name, each in self.aggregates.items()}
+        row = {name: each.result(group.tallies.get(name, {})) for name, each in self.aggregates.items()}
+        return with_zero_totals(row, self.kinds) if self.is_inherited else row
 
     def stored_result(self, data: bytes) -> Any:
         return self.result(_decode_group(data))
