@@ -3,7 +3,7 @@
 streamctl topic create text-logs
 streamctl topic create json-logs
 echo 'ERROR billing card declined' | streamctl produce text-logs
-streamctl streams run examples/log_aggregation.py --until end
+streamctl streams run examples/log_aggregation.py --until end --finish
 streamctl consume logs --exit-at-end
 """
 

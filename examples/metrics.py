@@ -4,7 +4,7 @@ streamctl topic create samples
 streamctl topic create collectd
 streamctl topic create otlp-metrics
 echo '{"host": "db1", "load": 0.7}' | streamctl produce samples
-streamctl streams run examples/metrics.py --until end
+streamctl streams run examples/metrics.py --until end --finish
 streamctl consume load-by-hour --exit-at-end
 """
 

@@ -2,7 +2,7 @@
 
 streamctl topic create clicks
 echo '{"user": "ann", "page": "/"}' | streamctl produce clicks
-streamctl streams run examples/website_activity.py --until end
+streamctl streams run examples/website_activity.py --until end --finish
 streamctl consume visits --exit-at-end
 """
 

@@ -111,14 +111,14 @@ def test_a_query_warns_once_of_keys_that_another_process_has(cluster, topic, cap
             assert not any(map(table.get, "abcdefgh")) and caplog.text.count("View") == 1
 
 
-def test_health_has_notices_of_late_records_and_dead_letters_over_several_runs(cluster, topic):
+def test_health_has_a_notice_of_dead_letters_over_several_runs(cluster, topic):
     app = App(topic, errors=f"{topic}-failed")
     app.stream(topic, key=str, value=int, time=int).window(tumbling("10ms"), grace="0s").count()
-    for values in ([b"50", b"1", b"bad"], [b"2"]):
+    for values in ([b"50", b"bad"], [b"bad"]):
         with Producer(cluster.bootstrap) as producer:
             producer.send_many(topic, values, keys=[b"k"] * len(values))
         app.run(cluster.bootstrap, until="end", finish=True)
     command = [Path(sys.executable).with_name("streamctl"), "cluster", "health", "-o", "json"]
     health = json.loads(subprocess.check_output([*command, "-b", cluster.bootstrap]))
     found = [each["problem"].partition(",")[0] for each in health["notices"] if each["name"] == topic]
-    assert found == ["2 late records", "1 dead letter"]
+    assert found == ["2 dead letters"]

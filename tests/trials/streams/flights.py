@@ -50,7 +50,7 @@ def run(cluster, name, processes, records):
         "run",
         Path(__file__).with_name("flights_app.py"),
     ]
-    command += ["--until", "end", "--processes", str(processes), "--bootstrap", cluster.bootstrap]
+    command += ["--until", "end", "--finish", "--processes", str(processes), "--bootstrap", cluster.bootstrap]
     environment = os.environ | {"APP": name, "PACED": str(int(processes > 1))}
     with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as process:
         try:

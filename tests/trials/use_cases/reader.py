@@ -127,7 +127,7 @@ class Reader(Typist):
         """Run the section's application to the end of its input, instead of waiting for time to pass."""
         command = self._command_with("streams run")
         self.stop(command)
-        self.type(f"{command} --until end")
+        self.type(f"{command} --until end --finish")
 
     def _command_with(self, words):
         (command,) = (each for each in self._programs if words in each)

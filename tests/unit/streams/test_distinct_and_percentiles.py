@@ -30,7 +30,7 @@ def aggregate(values, window=None, *, rekey=False, errors="stop", **aggregates):
     app = App("a", errors=errors)
     stream = app.stream("in", key=str, value=int).map(values.__getitem__)
     stream = stream.key_by(lambda _: "all") if rekey else stream
-    (stream.window(window) if window else stream).agg(**aggregates).to("out")
+    (stream.window(window, grace="0s") if window else stream).agg(**aggregates).to("out")
     with app.test(partitions=2) as test:
         for index in range(len(values)):
             test.send("in", index, key=str(index * rekey), at=index // 20)

@@ -35,7 +35,7 @@ COUNTS = {
     "repartitioned": lambda stream, keys: stream.key_by(str, key=keys).count(),
     "process": lambda stream, _keys: stream.process(Counter),
     "window": lambda stream, _keys: (
-        stream.window(tumbling("1h"), emit="updates").count().map(lambda window: window.value)
+        stream.window(tumbling("1h"), emit="updates", grace="0s").count().map(lambda window: window.value)
     ),
 }
 

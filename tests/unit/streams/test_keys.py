@@ -56,7 +56,7 @@ def test_equal_keys_are_grouped_and_joined_across_partitions(kind, spellings):
     app = App("a")
     keyed = app.stream("in", value=kind).key_by(lambda key: key, key=kind)
     counts = keyed.count()
-    keyed.window(tumbling("1h")).count().map(lambda window: window.value).to("hours")
+    keyed.window(tumbling("1h"), grace="0s").count().map(lambda window: window.value).to("hours")
     keyed.join(app.table("names", key=kind, value=str), lambda _, name: name).to("named")
     with app.test(partitions=5) as test:
         test.send("names", "found", key=spellings[0].encode())

@@ -147,7 +147,7 @@ JOINS = {
     "lookup": lambda app: app.stream("in", key=str, value=int).left_join(right_table(app), pair),
     "tables": lambda app: app.table("in", key=str, value=int).left_join(right_table(app), pair),
     "streams": lambda app: app.stream("in", key=str, value=int).left_join(
-        app.stream("right", key=str, value=int), pair, within="1h"
+        app.stream("right", key=str, value=int), pair, within="1h", grace="0s"
     ),
 }
 

@@ -61,7 +61,7 @@ PATHS = {
     "mapped": lambda app: stream(app).map(dict).key_by(itemgetter("g")).in_order(),
     "lookup": lambda app: stream(app, "other").join(table(app), right),
     "global": lambda app: stream(app, "other").join(table(app, everywhere=True), right, latest=True),
-    "streams": lambda app: stream(app).join(stream(app, "other"), left, within="1m"),
+    "streams": lambda app: stream(app).join(stream(app, "other"), left, within="1m", grace="0s"),
     "tables": lambda app: table(app).filter(bool).join(table(app, "other"), left).changes(),
     "foreign key": lambda app: table(app, "other").join(table(app), right, on=lambda _: "k").changes(),
     "ranking": lambda app: table(app).group_by(itemgetter("g")).top(1, by=len).changes(),

@@ -160,10 +160,11 @@ def visits(until):
     names, cities = (app.table(topic, key=str, value=int) for topic in ("names", "cities"))
     clicks.map(count_input)
     names.changes().map(count_input)
-    clicks.window(tumbling("1h")).count().map(lambda hour: results.append(("window", hour.value)))
-    views.join(clicks, lambda view, click: ("streams", view, click), within="1h").map(results.append)
+    clicks.window(tumbling("1h"), grace="0s").count().map(lambda hour: results.append(("window", hour.value)))
+    pairs = views.join(clicks, lambda view, click: ("streams", view, click), within="1h", grace="0s")
+    pairs.map(results.append)
     names.join(cities, lambda name, city: name + city).changes().map(lambda n: results.append(("tables", n)))
-    app.run(EAST, until=until)
+    app.run(EAST, until=until, finish=True)
     return sorted(results)
 
 

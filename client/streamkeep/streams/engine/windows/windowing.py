@@ -34,7 +34,7 @@ _ENTRY_BYTES = 240
 
 
 class Kept(NamedTuple):
-    """What a step that keeps closed windows commits, so that it never reopens a window whose state is gone."""
+    """What a step that keeps closed windows commits, so that it never reopens one whose state is gone."""
 
     expired: int
     """The windows that end at or before this time are deleted."""
