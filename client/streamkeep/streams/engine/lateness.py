@@ -56,9 +56,10 @@ def keep_late(operator: Operator, batch: Columns, indexes: Sequence[int], reason
     if not indexes:
         return
     context, name, environment = operator.context, operator.step.name, operator.context.environment
-    environment.metrics.late += len(indexes) if reason != PARTLY_LATE else 0
+    is_missing = reason != PARTLY_LATE
+    environment.metrics.late += len(indexes) if is_missing else 0
     is_kept = context.keep_late(name, batch, indexes, reason)
-    if environment.may_warn("late", name):
+    if environment.may_warn("late" if is_missing else "partly late", name):
         warn(
             _logger,
             WarningCode.LATE_RECORDS,

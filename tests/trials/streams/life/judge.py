@@ -72,7 +72,7 @@ class Judge:
                 self._since[step, column] = self.first
             for table in re.findall(r"-(located|grouped|ranked)' keeps any earlier (?:row|group)", warning):
                 self._tables[table].clear()
-            if "step 'windows' drops late records" in warning:
+            if re.search(r"step 'windows' misses records.*: it came too late", warning):
                 self._late += backlog
             for step, start in re.findall(
                 r"step '(\w+)' emits only windows .*? after (\S+Z).* are lost", warning
