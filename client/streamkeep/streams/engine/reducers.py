@@ -200,8 +200,6 @@ class AggReducer(Reducer):
         self.earlier_names: Sequence[tuple[str, ...]] = ()
         """The aggregates that stored states may have instead. It is set when the application is deployed."""
         self.is_inherited = False
-        self.has_zero_totals = False
-        """Set at a deployment if the step is inherited."""
         self._aggregates = [aggregates[name] for name in names]
         self._results = [(name, each.result, names.index(name)) for name, each in aggregates.items()]
         inputs = [each.input_type or (Any if each.of else value_type) for each in self._aggregates]
@@ -294,13 +292,6 @@ def check_aggregates(aggregates: Mapping[str, Aggregate[Any]]) -> None:
     for name, each in aggregates.items():
         if each.of is not None:
             check_function(each.of, f"the aggregate '{name}'")
-
-
-def with_zero_totals(columns: dict[str, Any], kinds: Mapping[str, str]) -> dict[str, Any]:
-    """Return a result as 0.8.0 gave it, with 0 for a total of no values. Its readers and later steps may
-    rely on that, and its output must not mix both forms.
-    """
-    return {name: 0 if it is None and kinds[name] == "total" else it for name, it in columns.items()}
 
 
 def aggregates_trait(kinds: Mapping[str, str]) -> str:

@@ -282,9 +282,6 @@ def keep_formats(graph: Graph, recorded: About) -> None:
     for step in graph.steps:
         if isinstance(step.config, Aggregation) and isinstance(step.config.reducer, AggReducer):
             step.config.reducer.earlier_names = recorded.internal[step.topic].earlier_aggregates
-            step.config.reducer.has_zero_totals = step.is_inherited
-        elif step.role is Role.GROUP:
-            step.config.has_zero_totals = step.is_inherited
             step.config.reducer.is_inherited = step.is_inherited
         elif isinstance(step.config, Grouping):
             step.config.is_inherited = step.is_inherited

@@ -74,8 +74,6 @@ class Grouping:
         self.aggregates = aggregates
         self.kinds = {column: aggregates[column].kind for column in sorted(aggregates)}
         self.listings = [each for each in aggregates.values() if isinstance(each, Listing)]
-        self.has_zero_totals = False
-        """Set at a deployment if the step is inherited."""
         self.traits = (aggregates_trait(self.kinds),)
         self.fields = {f"value_{index}": column for index, column in enumerate(self.kinds)}
         """The aggregates' names, which need not be identifiers, by their attributes in `values_type`."""
