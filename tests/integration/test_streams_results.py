@@ -119,6 +119,8 @@ def test_health_has_a_notice_of_dead_letters_over_several_runs(cluster, topic):
             producer.send_many(topic, values, keys=[b"k"] * len(values))
         app.run(cluster.bootstrap, until="end", finish=True)
     command = [Path(sys.executable).with_name("streamctl"), "cluster", "health", "-o", "json"]
-    health = json.loads(subprocess.check_output([*command, "-b", cluster.bootstrap]))
+    health = json.loads(
+        subprocess.run([*command, "-b", cluster.bootstrap], capture_output=True, check=False).stdout
+    )
     found = [each["problem"].partition(",")[0] for each in health["notices"] if each["name"] == topic]
     assert found == ["2 dead letters"]

@@ -65,11 +65,12 @@ def keep_late(operator: Operator, batch: Columns, indexes: Sequence[int], reason
             WarningCode.LATE_RECORDS,
             "step '%s' misses records, such as one with time %d: %s (late records so far: %d). They %s topic "
             "'%s'. To count such records, raise allowed_lateness= or grace=, and pass --no-finish to "
-            "scheduled runs.",
+            "scheduled runs. `streamctl streams reset %s --to-datetime TIME` processes them again.",
             name,
             batch.times[indexes[0]],
             reason,
             environment.metrics.late,
             "are kept in" if is_kept else "are lost, because this process may not create or write",
             late_topic(environment.options.name),
+            environment.options.name,
         )

@@ -142,6 +142,10 @@ class FixedWindows(WindowOperator):
         self._sizes: dict[int, int] = {}
         """For each window's start, the memory that its committed entries take, if the step has a budget."""
         self._size_bytes = 0
+        self._last_omitted = NO_TIME
+        """After a reset to a time, the end of the last window that is too incomplete to correct."""
+        if self._earliest_start and self.window.lateness_ms:
+            self._last_omitted = self.window.end_of(self._earliest_start - 1)
 
     def resume(self) -> None:
         parts = []
@@ -178,6 +182,9 @@ class FixedWindows(WindowOperator):
     ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
         """Return the records' indexes by window start and key, and the indexes of the late records."""
         watermarks = self.watermarks(batch, self._expired + self.window.accepts_ms)
+        if self._expired < self._last_omitted:
+            limit, lateness_ms = self._last_omitted + self.window.grace_ms, self.window.lateness_ms
+            watermarks = [max(each, min(each, limit) + lateness_ms) for each in watermarks]
         groups, late, partly_late = assign_windows(self.window, keys, batch.times, watermarks)
         keep_late(self, batch, partly_late, PARTLY_LATE)
         return groups, late
@@ -213,9 +220,7 @@ class FixedWindows(WindowOperator):
     def on_time(self, time: int) -> None:
         window, recorded = self.window, self.frontier.recorded
         self._expired = max(self._expired, (recorded if window.lateness_ms else time) - window.accepts_ms)
-        if self._earliest_start is not None:  # After a reset to a time, the earlier windows are incomplete.
-            last_omitted = window.end_of(max(0, self._earliest_start - 1))
-            self._expired = max(self._expired, min(last_omitted, time - window.grace_ms))
+        self._expired = max(self._expired, min(self._last_omitted, recorded - window.grace_ms))
         self._close(time - window.grace_ms, self._expired)
         while self._closed and self._must_expire(end := window.end_of(self._closed[0])):
             self._expired = max(self._expired, end)
