@@ -165,6 +165,11 @@ class Rewriter:
         has_needed_sequence = header.base_sequence > 0 and self._is_producers_last(header)
         return is_recent or has_needed_sequence or not self._may_drop(header, header.base_offset)
 
+    def _stamp_ms(self, header: FrameHeader) -> int:
+        """Return the time from which the batch's tombstones age, now that compaction first meets them."""
+        # A broker that trusts no time yet may have a clock that is far behind, but the batch has arrived.
+        return max(self._rules.now_ms or header.append_time_ms, self._rules.stamp_ms)
+
     def _kept_ms(self, header: FrameHeader) -> int:
         """Return for how long the batch's tombstones, or the marker, are kept."""
         rules = self._rules
@@ -214,9 +219,7 @@ class Rewriter:
         if not tombstones:
             return Survivors(indexes, 0, flags)
         if not header.leader_flags & TOMBSTONE_TIME or header.base_offset >= rules.cleaned_end:
-            # A broker that trusts no time yet may have a clock that is far behind, but the batch has arrived.
-            reached_ms = rules.now_ms or header.append_time_ms
-            return Survivors(indexes, max(reached_ms, rules.stamp_ms), flags)
+            return Survivors(indexes, self._stamp_ms(header), flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= self._kept_ms(header):
             dropped = {
