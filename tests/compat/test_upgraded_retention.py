@@ -7,14 +7,18 @@ import asyncio
 import os
 import time
 from contextlib import AsyncExitStack
+from functools import partial
+from itertools import product
 
 import pytest
 
 from streamkeep import Admin, Consumer, Producer, TopicPartition
+from streamkeep_common.records.decode import decode_records
+from streamkeep_common.records.frame import FRAME_HEADER_BYTES, unpack_header
 from tests.compat.mixed_cluster import MixedCluster, Release
 from tests.support.processes.cluster import Cluster
 from tests.support.release import LAST_FEATURE_LEVEL, LAST_VERSION
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.process
 
@@ -133,12 +137,30 @@ async def compare(control, rolled, day, stage):
     counts = (f"{it.topic} {len(kept[it])}/{len(expected[it])}" for it in PLACES)
     print(f"day {day}, {stage}: lacking {lacking or 'nothing'}; kept/control: {', '.join(counts)}")
     assert not lacking
-    sizes = await rolled.admin.replica_sizes()
-    for place in PLACES:  # Followers must keep them too.
-        steps = min(expected[place]) // STEP_DAYS
-        assert all(each.log_start_offset <= steps for each in sizes[place].values())
-        assert all(each.tombstones_dropped_end <= 3 * steps for each in sizes[place].values())
     return kept
+
+
+def stored_keys(directory):
+    keys = set()
+    for segment in directory.glob("*.log"):
+        frames = segment.read_bytes()
+        while frames:
+            header = unpack_header(frames)
+            if header.record_count:
+                keys.update(decode_records(header, frames[FRAME_HEADER_BYTES:][: header.records_bytes]).keys)
+            frames = frames[header.frame_bytes :]
+    return keys
+
+
+async def check_replicas(cluster, day):
+    """Followers compact their own logs, so only their files show what they keep."""
+    for broker, (place, days) in product(cluster.brokers, expected_on(day).items()):
+        (directory,) = (cluster.folder / broker.name).glob(f"{place.topic}-0.*")
+        try:
+            keys = stored_keys(directory)
+        except FileNotFoundError:  # Compaction has just replaced a segment, so `eventually` looks again.
+            keys = set()
+        assert keys >= {b"%d" % each for each in days}, (broker.name, place)
 
 
 async def test_a_rolling_upgrade_deletes_nothing_that_the_last_release_keeps(tmp_path):
@@ -166,6 +188,7 @@ async def test_a_rolling_upgrade_deletes_nothing_that_the_last_release_keeps(tmp
                 await server.start()
                 await rolled.admin.wait_until_in_sync(*TOPICS)
             kept = await compare(control, rolled, calendar.day, stage)
+            await eventually(partial(check_replicas, cluster, calendar.day), within_s=10)
             calendar.advance()
         assert (await rolled.admin.describe_cluster()).feature_level > LAST_FEATURE_LEVEL
         for kind in ("records", "tombstones"):
