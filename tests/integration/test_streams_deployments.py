@@ -331,7 +331,7 @@ def test_an_input_that_is_added_again_reopens_no_deleted_window(shop):
     assert metrics.late == 1
 
 
-def test_a_restart_keeps_the_rows_of_a_map_that_queries_a_table_and_fails_now(shop, caplog):
+def test_a_changed_map_that_queries_a_table_and_fails_can_be_rolled_back(shop):
     def version(shop):
         customers = shop.table()
         mapped = customers.map(lambda row: customers.get("nobody") or row // divisor)
@@ -342,9 +342,11 @@ def test_a_restart_keeps_the_rows_of_a_map_that_queries_a_table_and_fails_now(sh
     shop.run(version)
     shop.send("orders", a=0, d=0)
     divisor = 0
+    with pytest.raises(ProcessingError, match="ZeroDivisionError"):
+        shop.run(version)
+    divisor = 1
     shop.run(version)
     assert shop.read() == [("a", 1), ("d", 2)]
-    assert "keeps the earlier form of rows" in caplog.text
 
 
 def test_a_join_that_fails_while_it_is_filled_can_be_rolled_back(shop):

@@ -3,26 +3,30 @@
 import pytest
 
 from streamkeep.blocking import Consumer, Producer
-from streamkeep.streams import App
+from streamkeep.streams import App, TopologyError
 from streamkeep.testing import Cluster
 
 JOINS = 40
 
 
 @pytest.mark.timeout(120)
-def test_a_task_with_many_joins_commits_and_repeats_nothing(caplog):
+def test_a_task_with_many_joins_commits_and_repeats_nothing():
+    def wide(merge):
+        app = App("wide")
+        first, second = (app.table(each, key=str, value=int) for each in (left, right))
+        for number in range(JOINS):
+            first.join(second, merge, name=f"join{number}").to(out)
+        return app
+
     with Cluster() as cluster:
-        left, right, out = (cluster.topic(partitions=1) for _ in range(3))
+        left, right, out = cluster.topic(partitions=1), cluster.topic(partitions=1), "joined"
         with Producer(cluster.bootstrap) as producer:
             for topic in (left, right):
                 producer.send(topic, b"1", key=b"a")
         for _ in range(2):
-            app = App("wide")
-            first, second = (app.table(each, key=str, value=int) for each in (left, right))
-            for number in range(JOINS):
-                first.join(second, max, name=f"join{number}").to(out)
-            app.run(cluster.bootstrap, until="end")
+            wide(max).run(cluster.bootstrap, until="end")
         with Consumer(cluster.bootstrap) as consumer:
             consumer.assign(consumer.beginning_offsets(partitions := consumer.partitions_for(out)))
             assert len(list(consumer.records(until=consumer.end_offsets(partitions)))) == JOINS
-    assert "its offsets do not record its function" in caplog.text
+        with pytest.raises(TopologyError, match="its offsets do not say which functions"):
+            wide(min).run(cluster.bootstrap, until="end")

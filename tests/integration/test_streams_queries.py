@@ -12,7 +12,7 @@ from streamkeep import Acl, Client, Password
 from streamkeep.blocking import Admin, Producer
 from streamkeep.connect.control.log import open_control
 from streamkeep.errors import AuthorizationFailedError
-from streamkeep.streams import App, NotReadyError, TopologyError, View, Window, tumbling
+from streamkeep.streams import App, NotOwnerError, NotReadyError, TopologyError, View, Window, tumbling
 from streamkeep.streams.runtime import live_state, readiness, worker
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.worker import on_loop
@@ -63,20 +63,20 @@ def test_a_query_waits_or_raises_while_its_table_is_restored(cluster, topic, mon
     words = app.stream(topic, key=str, value=str)
     table = words.count()
     words.filter(lambda word: word == "ask").map(
-        lambda _: seen.append("asked") or seen.append(table.get("b"))
+        lambda _: seen.append("asked") or seen.append(table.get("d"))
     )
-    send(cluster, topic, "x", keys=[b"b"], partition=1)
+    send(cluster, topic, "x", keys=[b"d"], partition=1)
     app.run(cluster.bootstrap, until="end")
     with open_transaction(cluster, f"{topic}.{topic}.count.state", 1) as transaction, running(cluster, app):
         with monkeypatch.context() as patch, pytest.raises(NotReadyError):
             patch.setattr(live_state, "QUERY_TIMEOUT_S", 0)
-            table.get("b")
+            table.get("d")
         with pytest.raises(NotReadyError):
             app.wait_until_ready("0s")
         send(cluster, topic, "ask", keys=[b"a"], partition=0)
         until(lambda: seen)
         transaction.abort()
-        assert (table.get("b"), table.get("unknown")) == (1, None)
+        assert (table.get("d"), table.get("unknown")) == (1, None)
         app.wait_until_ready()
     assert seen == ["asked", 1]
 
@@ -126,6 +126,13 @@ def test_a_query_does_not_return_a_superseded_row_while_its_table_is_loaded(clus
 
 
 def test_two_live_processes_both_become_ready(cluster, topic, monkeypatch):
+    def answer(table):
+        try:
+            return table.get("a")
+        except NotOwnerError as error:
+            assert "App(address=...)" in error.advice
+            return "elsewhere"
+
     monkeypatch.setattr(readiness, "_SETTLE_S", 0)
     apps = [App(topic, session_timeout="3s") for _ in range(2)]
     tables = [app.stream(topic, key=str).count() for app in apps]
@@ -134,7 +141,7 @@ def test_two_live_processes_both_become_ready(cluster, topic, monkeypatch):
     with running(cluster, apps[0]), running(cluster, apps[1]):
         for app in apps:
             app.wait_until_ready()
-        until(lambda: {table.get("a") for table in tables} == {1, None})
+        until(lambda: {answer(table) for table in tables} == {1, "elsewhere"})
 
 
 def test_a_view_has_the_newer_value_of_keys_that_added_partitions_have_moved(cluster, topic):

@@ -18,6 +18,11 @@ from tests.integration.test_streams_deployments import Shop, cluster, shop
 __all__ = ["cluster", "shop"]
 
 
+@pytest.fixture(autouse=True)
+def logged_changes(caplog):
+    caplog.set_level("INFO", "streamkeep.streams")
+
+
 def sell(shop, *times):
     for time in times:
         shop.send("orders", time, a=time)

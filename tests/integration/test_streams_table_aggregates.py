@@ -97,15 +97,17 @@ def test_a_ranking_is_filled_and_follows_another_limit_order_or_null_group_and_a
     assert final_table(shop.read("other")) == {"odd": {"all": [1]}}
 
 
-def test_a_stored_row_that_fails_stops_a_new_aggregate_and_stays_in_a_changed_one(shop, caplog):
+def test_a_stored_row_that_fails_meets_the_error_policy_in_a_new_or_changed_aggregate(shop, caplog):
     shop.send("orders", a=1, b=3)
     shop.run(TABLES["source"])
     failing = grouped(sum=total(lambda row: 20 // (row - 1)))
     with pytest.raises(ProcessingError, match="ZeroDivisionError"):
         shop.run(failing)
     shop.run(grouped(sum=total()))
-    shop.run(failing)
-    assert final_table(shop.read()) == {"odd": {"sum": 11}} and "ZeroDivisionError" in caplog.text
+    with pytest.raises(ProcessingError, match="ZeroDivisionError"):
+        shop.run(failing)
+    shop.run(failing, errors="skip")
+    assert final_table(shop.read()) == {"odd": {"sum": 10}} and "ZeroDivisionError" in caplog.text
 
 
 def test_groups_that_no_longer_fit_the_type_of_the_keys_need_a_reset(shop):

@@ -637,9 +637,8 @@ class Table(Generic[K, V]):
 
         While the process is starting, or the table is being restored or first loaded, the call waits for up
         to 30 s and then raises NotReadyError. A key whose task runs in another process raises
-        NotOwnerError if the application has an `address`, and otherwise gives None. With an `address`, once
-        any process has seen a key of the table that another partitioner has placed, a key that may be
-        elsewhere raises TopologyError.
+        NotOwnerError. With an `address`, once any process has seen a key of the table that another
+        partitioner has placed, a key that may be elsewhere raises TopologyError.
         """
         value: V | None = self._read(_running_state(self._graph).fetch, self._step.key.encode(key))
         return value

@@ -14,7 +14,9 @@ class WarningCode(StrEnum):
     # --- Records ---
 
     RECORD_FAILED = "record-failed"
-    """A record was [skipped, or became a dead letter](streams-semantics.md#errors)."""
+    """A record was [skipped, or became a dead letter](streams-semantics.md#errors). Or a row has failed
+    [between two versions](streams-semantics.md#two-versions-in-a-rolling-deployment), and is tried again.
+    """
 
     LATE_RECORDS = "late-records"
     """Records came [too late](streams-semantics.md#late-records) for a window or a join."""
@@ -64,14 +66,6 @@ class WarningCode(StrEnum):
 
     STALE_RESULTS_DELETED = "stale-results-deleted"
     """Such rows were [deleted after a reset](streams-semantics.md#what-a-reset-loses-and-deletes)."""
-
-    # --- Changes of the program, and resets ---
-
-    NOT_RECOMPUTED = "not-recomputed"
-    """Earlier results stay as [an earlier program](streams-semantics.md#changed-functions) computed them."""
-
-    RECOMPUTATION_FAILED = "recomputation-failed"
-    """A stored row fails in the changed program, and keeps its earlier result."""
 
     # --- Processes ---
 

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from streamkeep.streams import App, Process, last, total, tumbling
+from streamkeep.streams import App, Process, ProcessingError, last, total, tumbling
 from tests.support.streams.rolling import Rolling
 
 for_both_joins = pytest.mark.parametrize("by_key", [True, False])
@@ -64,16 +64,15 @@ def test_an_unchanged_result_is_not_passed_on(by_key):
 
 
 @for_both_joins
-def test_an_altered_result_reaches_tables_and_no_aggregate_of_a_stream(by_key, caplog):
+def test_an_altered_result_reaches_tables_and_no_aggregate_of_a_stream(by_key):
     app, new = started(by_key=by_key), partial(shop, by_key=by_key, factor=2)
     announced = "\n".join(app.check(new))
     app.deploy(new)
     assert app.rows("prices") == {"a": 20, "d": 40} and counts(app) == {2}
     assert app.rows("events") == ({} if by_key else app.rows("prices"))
     assert app.rows("balance")["all"] == {"n": 30 if by_key else 60}
-    for text in (announced, caplog.text):
-        assert all(f"'{each}' does not get" in text for each in ("sold", "hourly", "looped"))
-        assert all((f"'{each}' does not get" in text) == by_key for each in ("events", "difference"))
+    assert all(f"'{each}' does not get" in announced for each in ("sold", "hourly", "looped"))
+    assert all((f"'{each}' does not get" in announced) == by_key for each in ("events", "difference"))
     assert not app.check(new)
 
 
@@ -172,23 +171,38 @@ def test_a_version_is_a_number_or_a_string():
         App("a").table("rows", key=str, value=int).map(abs, version=object())
 
 
-@for_both_joins
-def test_a_result_that_fails_stays_and_only_it_is_tried_again_at_the_next_start(by_key, caplog):
-    service = {97: 1, 100: 1}
+def divided(app, place, by=None):
+    def divide(where):
+        return lambda it, *_: it if by is None or where != place else it + 0 // (it - by)
 
-    def program(app, fee):
-        orders, rates = (app.table(each, key=str, value=int) for each in ("orders", "rates"))
-        orders.join(rates, lambda it, _: service[it] + fee, on=None if by_key else chr).to("out")
+    orders, rates = (app.table(each, key=str, value=int) for each in ("orders", "rates"))
+    if place == "group":
+        orders.group_by(chr).agg(n=total(divide("group"))).map(lambda it: it["n"]).to("out")
+    elif place == "output":
+        orders.map(divide("output")).to("out")
+    else:
+        on = None if place.endswith("by key") else chr
+        place = place.removesuffix(" by key")
+        joined = orders.map(divide("before")).join(rates, divide("merge"), on=on)
+        joined.map(divide("after")).to("out")
 
-    app = Rolling(partial(program, fee=0))
+
+@pytest.mark.parametrize("errors", ["stop", "dead"])
+@pytest.mark.parametrize(
+    "place",
+    ["group", "output", *(it + how for it in ("before", "merge", "after") for how in ("", " by key"))],
+)
+def test_a_stored_row_that_fails_in_changed_code_meets_the_error_policy(place, errors):
+    app, new = Rolling(partial(divided, place=place), errors=errors), partial(divided, place=place, by=97)
     for topic in ("rates", "orders"):
         app.send(topic, a=97, d=100)
-    del service[97]
-    app.deploy(partial(program, fee=1))
-    assert app.rows("out") == {"a": 1, "d": 2} and "keeps the earlier result" in caplog.text
-    service[97] = 1
-    app.deploy(partial(program, fee=1))
-    assert app.records("out")[2:] == [("d", 2), ("a", 2)]
+    if errors == "stop":
+        with pytest.raises(ProcessingError, match="ZeroDivisionError"):
+            app.deploy(new)
+        return
+    for _ in range(2):
+        app.deploy(new)
+        assert app.rows("out") == {"d": 100} and [key for key, _ in app.records("dead")] == ["a"]
 
 
 def test_a_changed_map_without_a_join_is_announced():

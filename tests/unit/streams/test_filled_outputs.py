@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from streamkeep.streams import count, total
+from streamkeep.streams import ProcessingError, count, total
 from tests.support.streams.rolling import Rolling
 
 TABLES = {
@@ -82,14 +82,13 @@ def test_no_group_is_written_before_its_new_aggregate_is_known():
     assert app.records("out")[1:] == [("5", {"n": 1, "sum": 5})]
 
 
-def test_a_row_that_fails_keeps_its_result_until_the_next_start(caplog):
+def test_a_row_that_fails_meets_the_error_policy():
     app, new = started("source", mark=1), partial(program, kind="source", mark=2)
     broken.add("2")
     try:
-        app.deploy(new)
+        with pytest.raises(ProcessingError):
+            app.deploy(new)
     finally:
         broken.clear()
-    assert {key: row[0] for key, row in app.rows("second").items()} == {"a": 2, "b": 1, "c": 2}
-    assert "[recomputation-failed]" in caplog.text
     app.deploy(new)
-    assert app.rows("second")["b"][0] == 2
+    assert {key: row[0] for key, row in app.rows("second").items()} == {"a": 2, "b": 2, "c": 2}

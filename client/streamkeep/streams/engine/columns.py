@@ -29,10 +29,11 @@ class Origin(NamedTuple):
 
 
 class Correction(Struct):
-    """Marks a batch of rows that changed code has computed again. A row that fails keeps its earlier result,
-    whatever the error policy says, because it may only have met a row or a function of another version.
-    """
+    """Marks a batch of rows that changed code has computed again."""
 
+    is_mixed: bool = False
+    """Whether another version of the program may have computed a part of them. A row that fails is then not
+    at fault, and keeps its earlier result instead of meeting the error policy."""
     failed: set[int] = set()
     """The original indexes of those rows. The batch's maker tries them again."""
 
@@ -70,6 +71,10 @@ class Columns(Struct):
 
     def __len__(self) -> int:
         return len(self.times)
+
+    @property
+    def postpones_failures(self) -> bool:
+        return self.correction is not None and self.correction.is_mixed
 
     def with_keys(self, keys: Sequence[Any]) -> Columns:
         return replace(self, keys=keys)

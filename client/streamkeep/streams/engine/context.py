@@ -165,14 +165,14 @@ class Context:
         self.losses[kind] = self.losses.get(kind, Loss()).plus(records, self.environment.now_ms())
 
     def postpone(self, step: str, key: object, error: Exception) -> None:
-        """Warn of a row that has failed during a change of the program. The caller keeps it for a retry."""
+        """Warn of a row that has failed between two versions of the program. The caller tries it again."""
         if isinstance(error, SchemaRegistryError):
             raise error
         if self.environment.may_warn("postponed", step):
             warn(
                 _logger,
-                WarningCode.RECOMPUTATION_FAILED,
-                "step '%s' keeps the earlier result of rows that fail since the program changed, such as "
+                WarningCode.RECORD_FAILED,
+                "step '%s' keeps the earlier result of rows that fail between two versions, such as "
                 "that of key %r: %r. Each is tried again when it changes or its task starts. If this "
                 "continues once all processes have the same code and constants, fix the function or the row.",
                 step,

@@ -17,14 +17,10 @@ from msgspec.structs import replace
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.engine.columns import Columns, Correction, Headers
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of
+from streamkeep.streams.engine.reach import has_foreign_key_join, reach_of
 from streamkeep.streams.engine.stateless import MapRows, RowsWithHeaders, TableChanges, derived_row
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.exact import identical
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 UNKNOWN: Final = object()
 """Stands for an earlier result that today's functions cannot compute."""
@@ -78,7 +74,7 @@ def pass_on(table: Operator, rows: Sequence[Recomputed], *, is_mixed: bool = Fal
     """Give recomputed rows to the readers of `table`, and return the keys that must be tried again.
 
     `is_mixed` says that another version of the program has computed a part of each. Otherwise a row that
-    fails after `changes()` is at fault itself, and meets the error policy.
+    fails is at fault itself, and meets the error policy.
     """
     failed: set[bytes] = set()
     if table.step in table.context.unwritten:
@@ -90,7 +86,7 @@ def pass_on(table: Operator, rows: Sequence[Recomputed], *, is_mixed: bool = Fal
         if isinstance(reader, TableChanges):
             failed |= _pass_to_stream(reader, rows, is_mixed=is_mixed)
         elif reader.step not in table.context.unfilled:
-            batch = _batch(table.step, rows, correction := Correction())
+            batch = _batch(table.step, rows, correction := Correction(is_mixed))
             if isinstance(reader, MapRows | RowsWithHeaders):
                 failed |= pass_on(reader, _derived(reader, batch, rows), is_mixed=is_mixed)
             else:
@@ -116,42 +112,24 @@ def _derived(
 
 def _pass_to_stream(changes: TableChanges, rows: Sequence[Recomputed], *, is_mixed: bool) -> set[bytes]:
     steps, passes_altered = changes.context.environment.partitions, has_foreign_key_join(changes.step)
-    events, altered, dropped = [], [], []
+    events, altered = [], []
     for row in rows:
         if row.value is None:
             if row.earlier is not None or row.rewrite is Rewrite.DELETIONS:
                 events.append(row)
         elif not row.differs():
-            if row.rewrite:
-                dropped.append(row)
+            continue
         elif passes_altered and row.is_new:
             events.append(row)
         elif passes_altered or row.was_withdrawn:
             altered.append(row)
-        else:
-            dropped.append(row)
     reach = reach_of(changes.step, steps)
-    if altered or dropped:
-        _warn_of_left_out(changes, left_out(changes.step, steps, () if dropped else reach))
     failed: set[bytes] = set()
     for part, receivers in ((events, None), (altered, reach)):
-        correction = Correction()
+        correction = Correction(is_mixed)
         changes.emit(_batch(changes.step, part, correction if is_mixed else None, receivers))
         failed.update(part[index].key for index in correction.failed)
     return failed
-
-
-def _warn_of_left_out(changes: TableChanges, names: Sequence[str]) -> None:
-    for name in names:
-        if changes.context.environment.may_warn("left out", name, once=True):
-            warn(
-                _logger,
-                WarningCode.NOT_RECOMPUTED,
-                "%s does not get the recomputed results of '%s', because it would take them for new events. "
-                "To follow them, use the table's `to` or `group_by` instead of changes().",
-                name,
-                changes.step.name,
-            )
 
 
 def _batch(

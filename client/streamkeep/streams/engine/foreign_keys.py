@@ -101,9 +101,9 @@ class ForeignKeys(StatefulOperator):
                 changes.append(self._change(key, value, data))
             except Exception as error:
                 self.fail(batch, index, error)
-                changes.append(self._change(key, None, None) if batch.correction is None else None)
+                changes.append(None if batch.postpones_failures else self._change(key, None, None))
         batch = batch.with_values(changes)
-        if batch.correction is not None:
+        if batch.postpones_failures:
             batch = batch.take([index for index, change in enumerate(changes) if change is not None])
         self.emit(batch)
 
@@ -271,7 +271,7 @@ class Results(StatefulOperator):
                 try:
                     value = self._result(key, row)
                 except Exception as error:
-                    if self._is_mixed(row) or super().awaits_correction(key):
+                    if self._may_be_mixed(key, row):
                         self._postpone(key, event, before.holding(row, is_event=True), error)
                         continue
                     self.fail(self._with_left_row(batch.take([index]), side, row), 0, error)
@@ -353,7 +353,7 @@ class Results(StatefulOperator):
             if row.pending.is_event:
                 self._settle_event(key, row, time)
             elif (recomputed := self._recompute(key, row, row.pending, time)) is not None:
-                rows[self._is_mixed(row.newest())].append(recomputed)
+                rows[self._may_be_mixed(key, row.newest())].append(recomputed)
         for is_mixed, part in rows.items():
             for key in pass_on(self, part, is_mixed=is_mixed):
                 sent: JoinedRow = self.store.get(key) or JoinedRow()
@@ -368,7 +368,7 @@ class Results(StatefulOperator):
         try:
             value = self._result(key, row)
         except Exception as error:
-            if self._is_mixed(row) or super().awaits_correction(key):
+            if self._may_be_mixed(key, row):
                 self._postpone(key, Event.SETTLE, before, error)
                 return
             self.fail(record, 0, error)
@@ -386,11 +386,13 @@ class Results(StatefulOperator):
         try:
             value = self._result(key, row)
         except Exception as error:
-            if before.failed and not self._is_mixed(row):  # It has already met the error policy.
-                self._put(key, Event.SETTLE, replace(row, failed=True))
-            else:
+            if self._may_be_mixed(key, row):
                 self._postpone(key, Event.SETTLE, before, error)
-            return None
+                return None
+            if not before.failed:  # Otherwise it has met the error policy already.
+                self.fail(Columns([self.step.key.decode(key)], [row.left], [time]), 0, error)
+            self._put(key, Event.SETTLE, replace(row, failed=True))
+            return Recomputed(key, None, UNKNOWN, time, pending.rewrite) if had_result else None
         has_result = self._config.has_result(row)
         was_seen = had_result or before.failed or before.is_withdrawn
         self._put(key, Event.SETTLE, replace(row, is_withdrawn=was_seen and not has_result))
@@ -401,6 +403,10 @@ class Results(StatefulOperator):
         else:
             return None
         return Recomputed(key, value, earlier, time, pending.rewrite, is_new=not was_seen)
+
+    def _may_be_mixed(self, key: bytes, row: JoinedRow) -> bool:
+        """Return whether a failure may be due to a right or left value of another version."""
+        return self._is_mixed(row) or super().awaits_correction(key)
 
     def _is_mixed(self, row: JoinedRow) -> bool:
         return row.version not in self._own_versions and row.right is not None

@@ -114,7 +114,7 @@ class Operator:
         )
 
     def fail(self, batch: Columns, index: int, error: Exception) -> None:
-        if batch.correction is not None and self.step.role in _POSTPONING:
+        if batch.correction is not None and batch.correction.is_mixed and self.step.role in _POSTPONING:
             self.context.postpone(self.step.label, batch.keys[index], error)
             batch.correction.failed.add(batch.row(index))
             return
@@ -141,12 +141,12 @@ class Operator:
 
     def call_for_rows(self, function: Callable[[Any], Any], batch: Columns, values: Sequence[Any]) -> Columns:
         """Like `call`, for the updates of a table. Return the batch with the results as its values. A record
-        that fails deletes its key, because the key's previous result no longer holds. A correction that
-        fails is left out.
+        that fails deletes its key, because the key's previous result no longer holds. One whose failure
+        is postponed is left out.
         """
         results, errors = map_column(function, values)
         errors |= _unrun_errors(results, NEEDS_AWAIT)
-        if batch.correction is not None:
+        if batch.postpones_failures:
             batch, results = self.without_failed(batch, results, errors)
             return batch.with_values(results)
         for index in sorted(errors):

@@ -5,7 +5,7 @@ Such a result is no event: its row has passed before, so a step that adds record
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 
 from streamkeep.streams.engine.step import ACCUMULATING, Role, Step
 
@@ -54,14 +54,15 @@ def left_out(changes: Step, steps: Collection[Step], reach: Collection[Step]) ->
     ]
 
 
-def repeating_topics(step: Step) -> set[str]:
-    """Return the topics whose repeated records reach a step. A table that is only looked up sends none."""
+def feeding_topics(step: Step, unless_through: Container[str] = ()) -> set[str]:
+    """Return the topics whose records reach a step, on paths without a step that has one of these actions.
+    A table that is only looked up sends none."""
     if step.role is Role.SOURCE:
         return {step.topic}
-    if step.role is Role.GROUP:  # It emits only results that have changed.
+    if step.action in unless_through:
         return set()
     inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
-    return set().union(*map(repeating_topics, inputs))
+    return set().union(*(feeding_topics(each, unless_through) for each in inputs))
 
 
 def _until_accumulated(step: Step, steps: Collection[Step], seen: set[Step]) -> Iterator[Step]:

@@ -112,7 +112,8 @@ class TableJoin(StatefulOperator):
     def correct(self, batch: Columns, rewrite: Rewrite) -> None:
         """Like `replace_pairs`, for rows or functions that a change of the program has altered."""
         batch, keys = self.encode_keys(batch)
-        has_result, rows, pairs = self.step.config.has_result, [], []
+        has_result = self.step.config.has_result
+        parts: dict[bool, list[tuple[Recomputed, Any, Any]]] = {False: [], True: []}
         for key, pair, time in zip(keys, batch.values, batch.times, strict=True):
             before, mark = self.store.peek(key) or [None, None], self._mark(key)
             if pair != before:
@@ -121,21 +122,25 @@ class TableJoin(StatefulOperator):
                 continue
             row = Recomputed(key, None, UNKNOWN, time, rewrite, was_withdrawn=_Mark.WITHDRAWN in mark)
             row.is_new = _Mark.UNCOUNTED in mark or not (has_result(*before) or row.was_withdrawn)
-            rows.append(row)
-            pairs.append((pair, UNKNOWN if _Mark.PENDING in mark else before))
-        for key in pass_on(self, self._computed(rows, pairs)):
-            self._set_mark(key, self._mark(key) | _Mark.PENDING)
+            is_mixed = self._follows_join and self.awaits_correction(key)
+            parts[is_mixed].append((row, pair, UNKNOWN if _Mark.PENDING in mark else before))
+        for is_mixed, part in parts.items():
+            for key in pass_on(self, self._computed(part, Correction(is_mixed)), is_mixed=is_mixed):
+                self._set_mark(key, self._mark(key) | _Mark.PENDING)
 
     def is_pending(self, key: bytes) -> bool:
         return _Mark.PENDING in self._mark(key)
 
-    def _computed(self, rows: Sequence[Recomputed], pairs: Sequence[tuple[Any, Any]]) -> list[Recomputed]:
-        """Give each row the results of its new and its earlier pair. Those that fail become pending."""
-        correction, computed = Correction(), []
-        batch = Columns([it.key for it in rows], pairs, [it.time for it in rows], correction=correction)
-        batch = self.call_for_rows(self.result, batch, [pair for pair, _ in pairs])
+    def _computed(
+        self, part: Sequence[tuple[Recomputed, Any, Any]], correction: Correction
+    ) -> list[Recomputed]:
+        """Give each row the results of its new and its earlier pair. Postponed ones become pending."""
+        rows, pairs, computed = [row for row, _, _ in part], [pair for _, pair, _ in part], []
+        keys = [self.step.key.decode(it.key) for it in rows]
+        batch = Columns(keys, pairs, [it.time for it in rows], correction=correction)
+        batch = self.call_for_rows(self.result, batch, pairs)
         for index, value in enumerate(batch.values):
-            row, (pair, before) = rows[batch.row(index)], pairs[batch.row(index)]
+            row, pair, before = part[batch.row(index)]
             earlier = value if pair == before else earlier_result(self.result, before)
             computed.append(replace(row, value=value, earlier=earlier))
             self._set_mark(row.key, _Mark.NONE if self.step.config.has_result(*pair) else _Mark.WITHDRAWN)

@@ -149,7 +149,7 @@ async def _succeeding(client: Client, plan: Plan, stored: About) -> Plan:
     _check_reset_ended(app, stored)
     baseline = await records.baseline(stored, plan.current)
     deleted = [topic for topic in stored.internal if topic not in plan.existing]
-    check_compatible(app, baseline, plan.current, deleted)
+    check_compatible(app, baseline, plan.current, deleted, plan.layout.graph.steps)
     current = successor(baseline, plan.current)
     renewed = (stored.internal.keys() - baseline.internal.keys()) & current.internal.keys()
     for topic in renewed:

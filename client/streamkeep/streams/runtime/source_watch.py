@@ -19,6 +19,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
+from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.errors import Refusal
 from streamkeep.streams.refusals import refuse
@@ -39,16 +40,6 @@ _COPIED = ("op", b"r")
 _COUNTING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS)
 
 
-def _unexamined_topics(step: Step) -> set[str]:
-    """Return the topics whose repeated records reach a step, unless the program looks at their headers."""
-    if step.role is Role.SOURCE:
-        return {step.topic}
-    if step.role is Role.GROUP or step.action == "records":  # A group emits only results that have changed.
-        return set()
-    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
-    return set().union(*map(_unexamined_topics, inputs))
-
-
 class SourceWatch:
     """Follows the source partitions of one session. All its methods run on the event loop."""
 
@@ -60,7 +51,8 @@ class SourceWatch:
         self._counting: dict[str, list[Step]] = {}
         """For each topic, the steps that count a row again when it is sent again."""
         for step in (each for each in graph.steps if each.role in _COUNTING):
-            for topic in _unexamined_topics(step):
+            # A group emits only results that have changed, and with `records` a program sees the header.
+            for topic in feeding_topics(step, unless_through=("group_by", "records")):
                 self._counting.setdefault(topic, []).append(step)
         self._deletions: dict[TopicPartition, DeletionWatch] = {}
         self._snapshots: dict[TopicPartition, int] = {}

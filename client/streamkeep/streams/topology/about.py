@@ -5,7 +5,7 @@ a new version of the program is compatible with that description.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from enum import Enum, auto
 from hashlib import sha256
 from typing import Literal
@@ -320,9 +320,12 @@ def _table_output(sink: Step) -> TableOutput:
     return TableOutput([underlying_table(sink.inputs[0]).topic], sources)
 
 
-def check_compatible(app: str, stored: About, current: About, deleted: Container[str] = ()) -> None:
+def check_compatible(
+    app: str, stored: About, current: About, deleted: Container[str] = (), steps: Iterable[Step] = ()
+) -> None:
     """Raise TopologyError if the current program would misread or abandon stored state. New steps, fields and
-    aggregates are allowed. `deleted` are the recorded topics that no longer exist."""
+    aggregates are allowed. `deleted` are the recorded topics that no longer exist, and `steps` the
+    program's."""
     if set(stored.sources).isdisjoint(current.sources):
         raise TopologyError(
             f"the name '{app}' belongs to an application that reads {', '.join(stored.sources)}",
@@ -331,8 +334,9 @@ def check_compatible(app: str, stored: About, current: About, deleted: Container
     if problems := incompatible_steps(stored, current, deleted):
         summary = ", and ".join(f"step '{step}' {problem}" for step, problem in problems.items())
         dropped = ", ".join(topic for topic, old in stored.internal.items() if old.step in problems)
+        lines = ", ".join(dict.fromkeys(each.declared_at for each in steps if each.name in problems))
         raise TopologyError(
-            f"application '{app}' is incompatible with its stored state: {summary}",
+            f"{lines and f'{lines}: '}application '{app}' is incompatible with its stored state: {summary}",
             advice="A renamed step keeps its state if you pass the old name as name=. "
             f"`streamctl streams reset {app} --step {' --step '.join(problems)}` drops {dropped}. "
             "Tables, their joins and their groups are then filled again; "

@@ -6,6 +6,7 @@ from collections.abc import Container, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import (
     About,
@@ -86,11 +87,7 @@ def _was_reset(step: str, stored: About, current: About) -> bool:
 
 
 def _has_missed_records(step: Step, read: Container[str]) -> bool:
-    """Return whether records that would reach a step were read before. A table that is looked up has none."""
-    if step.role is Role.SOURCE:
-        return step.topic in read
-    inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
-    return any(_has_missed_records(each, read) for each in inputs)
+    return any(each in read for each in feeding_topics(step))
 
 
 def _unfilled_readers(layout: Layout, stored: About) -> Iterator[Change]:
@@ -162,8 +159,11 @@ def _topic_changes(layout: Layout, stored: About, current: About, read: Containe
         yield Change(f"topic '{topic}' is no longer read")
     for sink in (each for each in layout.graph.steps if each.role is Role.SINK):
         if sink.topic and sink.topic not in stored.sinks:
-            name = f"the new output '{sink.topic}'"
-            if sink.is_table:
+            name, table = f"the new output '{sink.topic}'", underlying_table(sink.inputs[0])
+            is_filled = (
+                table.joins_tables or table.role is Role.GROUP
+            ) and table.topic not in stored.internal
+            if sink.is_table or is_filled:
                 yield Change(f"{name} gets all rows of its table")
             elif _has_missed_records(sink, read):
                 yield Change(f"{name} lacks the results of the earlier records", inexact=sink)
@@ -212,10 +212,7 @@ def _additions(step: Step, old: InternalTopic, new: InternalTopic, read: Contain
         else:
             yield Change(f"{aggregate} starts from now; the others keep their values", inexact=inexact)
     for name in sorted(set(new.fields or ()) - set(old.fields or ())):
-        # An earlier release has recorded no fields, so nothing says that these are new.
-        if old.fields is not None:
-            text = f"state field '{name}' of step '{new.step}' starts from its default"
-            yield Change(text, inexact=inexact)
+        yield Change(f"state field '{name}' of step '{new.step}' starts from its default", inexact=inexact)
 
 
 def _reprocessing(layout: Layout, current: About) -> Iterator[Change]:

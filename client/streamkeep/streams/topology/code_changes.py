@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from streamkeep.streams.engine.fill_work import Code, Committed, Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata
-from streamkeep.streams.engine.reach import has_foreign_key_join, left_out, reach_of, repeating_topics
+from streamkeep.streams.engine.reach import feeding_topics, has_foreign_key_join, left_out, reach_of
 from streamkeep.streams.engine.stateless import TableChanges
 from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import About
@@ -131,7 +131,8 @@ def _corrects(changed: Step, step: Step) -> bool:
 
 
 def _counts_records(step: Step, topic: str) -> bool:
-    return step.role in ACCUMULATING and topic in repeating_topics(step)
+    """A group emits only results that have changed, so it repeats no record."""
+    return step.role in ACCUMULATING and topic in feeding_topics(step, unless_through=("group_by",))
 
 
 def _streams(changes: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:

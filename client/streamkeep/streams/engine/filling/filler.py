@@ -17,7 +17,6 @@ from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Correction, map_column
 from streamkeep.streams.engine.corrections import Rewrite
 from streamkeep.streams.engine.fill_work import Committed, Copies, FillPlan, Work, short_name
-from streamkeep.streams.engine.filling.groups import regroup
 from streamkeep.streams.engine.filling.lookups import VersionFiller
 from streamkeep.streams.engine.filling.outputs import OutputWriter
 from streamkeep.streams.engine.filling.replay import ReadTopic, replay
@@ -132,7 +131,7 @@ class Filler:
     ) -> Rows:
         rows = table.differing(keys, copy_of)
         self._taken[table.join.step] += len(rows)
-        if table.has_stale_copies:
+        if table.has_postponed:
             self._stale.add(table.join.step)
         return rows
 
@@ -149,10 +148,14 @@ class Filler:
         for chunk in chunks(keys_of(table)):
             stored = dict(table.known(chunk))
             keys = list(stored)
-            for index, error in regroup(table, groups, stored, self._time).items():
-                table.fail(keys[index], error, has_copy=True)
+            rows, errors = map_column(table.value, keys, list(stored.values()))
+            contributions, failures = groups.contributions(keys, rows)
+            for index, error in (failures | errors).items():
+                if not table.fail(keys[index], error):
+                    contributions[index] = groups.store.peek(keys[index])
+            groups.replace(keys, contributions, [self._time] * len(keys))
             yield size_of(map(groups.store.peek, keys))
-        if table.has_stale_copies:
+        if table.has_postponed:
             self._stale.add(groups.step)
 
     # --- joins of a stream with a table ---
@@ -254,8 +257,6 @@ class Filler:
                 batch = replace(table.as_batch(rows, self._time), correction=None if is_new else Correction())
                 decode = skipping_none(table.step.value.decode)
                 references.receive(references.call_for_rows(decode, batch, batch.values), 0)
-                if batch.correction is not None and batch.correction.failed:
-                    self._stale.add(join.step)
             reviewed = join.review(keys, work.rewrite, self._time) if reviews else []
             yield size_of(rows.values()) + size_of(it for row in reviewed for it in (row.left, row.right))
 

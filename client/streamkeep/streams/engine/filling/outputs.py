@@ -25,7 +25,7 @@ class OutputWriter:
         self._reach = _paths(table, outputs)
         self._time = time
         self.has_failed = False
-        """Whether a row has failed, and so keeps its earlier result."""
+        """Whether a failure was postponed, so that a row keeps its earlier result."""
 
     def write(self) -> Iterator[int]:
         """Yield about how many bytes each part has written."""
@@ -39,9 +39,11 @@ class OutputWriter:
         rows, errors = map_column(
             lambda key: (step.key.decode(key), self._rows.value(key, stored[key])), keys
         )
+        is_mixed = self._rows.has_groups or any(map(self._table.awaits_correction, keys))
+        batch, correction = [], Correction(is_mixed)
         for index, error in errors.items():
-            self._table.context.postpone(step.label, keys[index], error)
-        batch, correction = [], Correction()
+            if self._rows.fail(keys[index], error):
+                batch.append((step.key.decode(keys[index]), None, self._time))
         for index, (key, row) in enumerate(zip(keys, rows, strict=True)):
             state = stored[key]
             if index in errors or row[1] is None:
@@ -53,7 +55,7 @@ class OutputWriter:
         if batch:
             decoded, values, times = map(list, zip(*batch, strict=True))
             self._table.emit(Columns(decoded, values, times, reach=self._reach, correction=correction))
-        self.has_failed |= bool(errors or correction.failed)
+        self.has_failed |= self._rows.has_postponed or bool(correction.failed)
 
 
 def _paths(table: StatefulOperator, outputs: Collection[str]) -> set[Step]:

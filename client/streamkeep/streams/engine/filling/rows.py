@@ -16,9 +16,7 @@ from streamkeep.streams.engine.stateless import KeyedRows, MapRows, derived_row
 from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.exact import identical
-from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.client_log import get_logger
 
 T = TypeVar("T", bound=Operator)
 Item = TypeVar("Item")
@@ -29,7 +27,6 @@ Rows = dict[bytes, bytes | None]
 _NO_OFFSET = -1
 _CHUNK_ROWS = 200
 _ROW_OVERHEAD_BYTES = 200
-_logger = get_logger(__name__)
 
 
 def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:
@@ -62,19 +59,6 @@ def operator_of(operators: Mapping[Step, Operator], step: Step, kind: type[T]) -
     return operator
 
 
-def _warn_of_failure(join: StatefulOperator, outcome: str, key: bytes, error: Exception) -> None:
-    if join.context.environment.may_warn(outcome, join.step.name):
-        warn(
-            _logger,
-            WarningCode.RECOMPUTATION_FAILED,
-            "step '%s' %s, such as that of key %r: %r",
-            join.step.name,
-            outcome,
-            key,
-            error,
-        )
-
-
 class TableRows:
     """The rows of the table that `step` emits, as today's program computes them for `join`."""
 
@@ -87,7 +71,9 @@ class TableRows:
         """Whether joins store the rows as their producers wrote them."""
         self.derivations: list[Step] = []
         """The `map`, `filter` and `with_key` steps between the stored table and `step`, in their order."""
-        self.has_stale_copies = False
+        self.has_groups = any(each.role is Role.GROUP for each in step.upstream())
+        """Whether the rows come from a `group_by`, whose other tasks may have yet to regroup theirs."""
+        self.has_postponed = False
         self.skipped: list[bytes] = []
         """The keys of the latest chunk whose rows could not be computed."""
         while step is not self.table.step:
@@ -96,13 +82,10 @@ class TableRows:
             step = step.inputs[0]
         self.is_compared = copies is not Copies.CURRENT
         if copies is Copies.UNKNOWN:
-            self._warn_of_unknown(join)
             self.is_compared = not self._is_joined and all(it.action == "filter" for it in self.derivations)
 
     def differing(self, keys: Iterable[bytes], copy_of: Callable[[bytes], bytes | None]) -> Rows:
-        """Return the rows whose copies in `join` are missing or outdated. A row that fails meets the error
-        policy in a new join. Elsewhere its copy stays, so that a passing failure deletes nothing.
-        """
+        """Return the rows whose copies in `join` are missing or outdated."""
         rows: Rows = {}
         copies = self._copies
         for key, stored in self.known(keys):
@@ -116,16 +99,20 @@ class TableRows:
                 if not self.are_equal(row := self._row(key, stored, self.derivations), copy):
                     rows[key] = row
             except Exception as error:
-                self.fail(key, error, has_copy=copy is not None)
+                if self.fail(key, error) and copy is not None:
+                    rows[key] = None
         return rows
 
-    def fail(self, key: bytes, error: Exception, *, has_copy: bool) -> None:
-        if self._copies is Copies.NONE or isinstance(error, SchemaRegistryError):
-            self.join.fail(Columns([self.step.key.decode(key)], [self.table.store.peek(key)], [0]), 0, error)
-        else:
+    def fail(self, key: bytes, error: Exception) -> bool:
+        """Apply the error policy to a row, and return True if it must then be deleted, as by an update that
+        fails. A row that another version may have computed keeps its copy, and is tried again."""
+        if self._copies is not Copies.NONE and (self.has_groups or self.table.awaits_correction(key)):
+            self.join.context.postpone(self.join.step.label, key, error)
             self.skipped.append(key)
-            self.has_stale_copies |= has_copy
-            _warn_of_failure(self.join, "keeps the earlier form of rows that now fail", key, error)
+            self.has_postponed = True
+            return False
+        self.join.fail(Columns([self.step.key.decode(key)], [self.table.store.peek(key)], [0]), 0, error)
+        return True
 
     def value(self, key: bytes, stored: Any) -> Any:
         """Return a row's decoded value, or None. `stored` is its state, from `known`."""
@@ -140,29 +127,13 @@ class TableRows:
             return rows.get(key)
         try:
             return self._row(key, data, self.derivations)
-        except SchemaRegistryError:
-            raise
         except Exception as error:
-            _warn_of_failure(self.join, "lacks the earlier versions of rows that fail", key, error)
+            self.fail(key, error)
             return None
 
     @property
     def _is_joined(self) -> bool:
         return self.table.step.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY)
-
-    def _warn_of_unknown(self, join: StatefulOperator) -> None:
-        environment, name = join.context.environment, join.step.name
-        has_computed = (self.derivations or self._is_joined) and not join.store.is_empty()
-        if has_computed and environment.may_warn("unknown rows", name, once=True):
-            warn(
-                _logger,
-                WarningCode.NOT_RECOMPUTED,
-                "step '%s' keeps the rows that it computed before an upgrade or a reset of offsets. If the "
-                "functions or types of its tables changed too, run `streamctl streams reset %s --step %s`.",
-                name,
-                environment.options.name,
-                name,
-            )
 
     def are_equal(self, row: bytes | None, copy: bytes | None) -> bool:
         """Return whether two stored rows have the same value. Their bytes can differ, as those of sets do."""

@@ -53,7 +53,7 @@ class GroupRows(StatefulOperator):
         contributions, errors = self.contributions(keys, batch.values)
         for index in sorted(errors):
             self.fail(batch, index, errors[index])
-        if batch.correction is not None:
+        if batch.postpones_failures:
             for index in errors:
                 contributions[index] = self.store.peek(keys[index])
         self.replace(keys, contributions, batch.times)
