@@ -42,7 +42,7 @@ def test_a_reset_deletes_the_rows_that_are_gone_and_no_others(shop):
         f'{{"day":"2013-01-01","number":{number}}}' for number in (1, 3)
     }
     shop.send("out", foreign=None)
-    assert view(shop, tuple[int, date]) == {(2, DAY): {"number": 2, "day": "2013-01-01", "n": 1}}
+    assert view(shop, tuple[int, date]) == {(2, DAY): {"number": 2, "day": DAY, "n": 1}}
 
 
 def test_a_view_has_each_window(shop, caplog):
