@@ -64,7 +64,11 @@ class Shop:
         self.wait_for_results()
 
     def _click(self, producer, page, time_ms):
-        send_as_librdkafka(producer, "clicks", page, json.dumps({"user": f"of-{page}", "tip": None}), time_ms)
+        click = json.dumps({"user": f"of-{page}", "tip": None, "price": "9.90"})
+        send_as_librdkafka(
+            producer, "clicks", page, click, time_ms, headers={"streamkeep.types": "price=decimal"}
+        )
+        self.expected["prices"][page].append(["str"])
         clicks = len(self.expected["click-counts"][page]) + 1
         self.expected["click-counts"][page].append(clicks)
         self.expected["user-counts"][f"of-{page}"].append(clicks)
@@ -112,9 +116,11 @@ class Shop:
         return len(settled) == len(self.processes)
 
 
-def send_as_librdkafka(producer, topic, key, value, time_ms):
+def send_as_librdkafka(producer, topic, key, value, time_ms, *, headers=None):
     partition = crc32(key.encode()) % PARTITIONS
-    producer.send(topic, value.encode(), key=key.encode(), partition=partition, timestamp_ms=time_ms)
+    producer.send(
+        topic, value.encode(), key=key.encode(), partition=partition, timestamp_ms=time_ms, headers=headers
+    )
 
 
 def record_count(results):

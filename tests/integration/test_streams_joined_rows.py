@@ -216,7 +216,7 @@ GROUPS = [
 @pytest.mark.parametrize(("kind", "columns", "keys"), GROUPS)
 def test_a_table_of_rows_has_the_keys_of_the_table_that_wrote_them(caplog, kind, columns, keys):
     app = App("a")
-    counts = app.table("in", key=int, value=int).group_by(keys.__getitem__, key=kind, nulls="group")
+    counts = app.table("in", key=int, value=int).group_by(keys.__getitem__, key=kind)
     counts = counts.agg(n=count())
     counts.to_rows("rows", key=columns)
     rows = app.table("rows", key=kind | None if None in keys else kind, value=dict)
@@ -224,14 +224,16 @@ def test_a_table_of_rows_has_the_keys_of_the_table_that_wrote_them(caplog, kind,
     with app.test(partitions=4) as test:
         for number in range(len(keys)):
             test.send("in", number, key=number)
-        assert dict(joined.items()) == dict.fromkeys(keys, 2)
+        matching = [key for key in keys if None not in (key if isinstance(key, tuple) else [key])]
+        assert dict(rows.items()).keys() == set(keys)
+        assert dict(joined.items()) == dict.fromkeys(matching, 2)
     assert not caplog.records
 
 
 @pytest.mark.parametrize("kind", [str, date])
 def test_the_row_of_a_null_group_needs_a_key_that_can_be_none(kind):
     app = App("a")
-    counts = app.table("in", key=int, value=int).group_by(lambda _: None, key=kind, nulls="group")
+    counts = app.table("in", key=int, value=int).group_by(lambda _: None, key=kind)
     counts.agg(n=count()).to_rows("rows", key="name")
     app.table("rows", key=kind, value=dict)
     with app.test() as test, pytest.raises(ProcessingError, match="'name' is NULL"):

@@ -58,7 +58,7 @@ def test_a_view_has_each_window(shop, caplog):
 
 def test_a_view_names_the_key_that_its_type_does_not_fit(shop):
     def version(shop):
-        rows = shop.table("orders").group_by(lambda _: None, nulls="group")
+        rows = shop.table("orders").group_by(lambda _: None)
         rows.top(1, by=abs).to_rows(shop.out, key=("country", "rank"))
 
     shop.send("orders", a=1)

@@ -184,12 +184,12 @@ def test_a_source_recreated_under_an_earlier_release_ends_like_a_fresh_run_with_
 
 
 def grouping(shop):
-    groups = shop.table("orders").group_by(lambda row: None if row == 97 else str(row), nulls="group")
+    groups = shop.table("orders").group_by(lambda row: None if row == 97 else str(row))
     groups.agg(name="g", n=count()).to_rows(shop.out, key="price")
 
 
 def ranking(shop):
-    groups = shop.table("orders").group_by(lambda row: None if row == 97 else "all", nulls="group")
+    groups = shop.table("orders").group_by(lambda row: None if row == 97 else "all")
     groups.top(2, by=abs, name="g").to_rows(shop.out, key=("price", "rank"))
 
 

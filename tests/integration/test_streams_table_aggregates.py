@@ -71,9 +71,9 @@ def test_changed_functions_and_added_aggregates_apply_to_all_rows(shop):
     assert final_table(shop.read()) == {"all": {"n": 3}}
 
 
-def ranked(limit, *, ascending=False, nulls="drop"):
+def ranked(limit, *, ascending=False, keeps=lambda row: row % 2):
     def version(shop):
-        groups = shop.table("orders").group_by(lambda row: "odd" if row % 2 else None, nulls=nulls)
+        groups = shop.table("orders").filter(keeps).group_by(lambda row: "odd" if row % 2 else None)
         groups.agg(all=collect(limit)).to(shop.other)
         best = groups.top(limit, by=int, ascending=ascending, name="best")
         best.to(shop.out)
@@ -88,7 +88,7 @@ def test_a_ranking_is_filled_and_follows_another_limit_order_or_null_group_and_a
     with shop.running(ranked(3)) as best:
         assert dict(best.items()) == {("odd", 1): 5, ("odd", 2): 3, ("odd", 3): 1}
     assert shop.run(ranked(3)).written == 0
-    shop.run(ranked(2, ascending=True, nulls="group"))
+    shop.run(ranked(2, ascending=True, keeps=bool))
     assert final_table(shop.read()) == {'["odd",1]': 1, '["odd",2]': 3, "[null,1]": 2}
     assert final_table(shop.read("other")) == {"odd": {"all": [1, 3]}, "\0null": {"all": [2]}}
     shop.reset("best")

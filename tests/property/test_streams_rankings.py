@@ -36,7 +36,8 @@ def small_parts(monkeypatch):
 def program(app, *, limit, ascending, nulls, field):
     """`field` names a field of the ranked rows, so one version's `map` fails on the rows of another."""
     table = app.table("in", key=int, value=list).with_key()
-    groups = table.group_by(lambda row: row.value[0], nulls=nulls)
+    kept = table.filter(lambda row: nulls == "group" or row.value[0] is not None)
+    groups = kept.group_by(lambda row: row.value[0])
     best = groups.top(
         limit, by=lambda row: row.value[1], of=lambda row: {field: row.key}, ascending=ascending
     )

@@ -64,7 +64,7 @@ class Codec:
     defaults: KeyDefaults | None = None
     """Set for JSON keys that can contain a dataclass."""
     null_key: bytes | None = None
-    """The bytes of the key None, if that is a key, as among a table's groups. Otherwise None means no key."""
+    """The bytes of the key None, if that is a key, as in a group's result. Otherwise None means no key."""
 
     @property
     def read(self) -> Callable[[bytes], Any]:
@@ -136,7 +136,9 @@ def key_codec(given: Any) -> Codec:
     codec = _input_codec(given)
     if codec.name == "bytes":
         return replace(codec, encode=bytes.__bytes__)  # Rejects other types, and is implemented in C.
-    if codec.name == "str" or codec.encode is encode_by_type:
+    if codec.name == "str":
+        return replace(codec, encode=_encode_text_key)
+    if codec.encode is encode_by_type:
         return codec
     if codec.name != "json":
         return replace(codec, canonical=partial(_reserialized, codec))
@@ -152,6 +154,11 @@ def key_codec(given: Any) -> Codec:
     return replace(
         codec, encode=lambda key: whole(write(key)), canonical=whole, variants=variants, defaults=defaults
     )
+
+
+def _encode_text_key(key: Any) -> bytes:
+    """A date or a UUID has only one text, so it can stand for that. Equal decimals and times have several."""
+    return str.encode(str(key) if type(key) in (date, UUID) else key)
 
 
 def _read_text_key(read: Callable[[bytes], Any], data: bytes) -> Any:

@@ -32,7 +32,7 @@ from streamkeep.streams.codecs import (
 from streamkeep.streams.engine import stateless
 from streamkeep.streams.engine.aggregation import AggregateTable, aggregate_codec
 from streamkeep.streams.engine.calls import CallPolicy
-from streamkeep.streams.engine.grouping.groups import Grouping, GroupKeys, Nulls
+from streamkeep.streams.engine.grouping.groups import Grouping, GroupKeys
 from streamkeep.streams.engine.grouping.members import MAX_LISTED
 from streamkeep.streams.engine.grouping.ranking import Ranking
 from streamkeep.streams.engine.grouping.reversible import Top, reversible
@@ -61,7 +61,7 @@ from streamkeep.streams.engine.windows.sliding import SlidingWindows
 from streamkeep.streams.engine.windows.windowing import FixedWindows
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.keys import encode_sorted
-from streamkeep.streams.null_keys import with_null_key
+from streamkeep.streams.null_keys import computed_key_codec, has_null, with_null_key
 from streamkeep.streams.process import Process
 from streamkeep.streams.times import (
     END_OF_TIME,
@@ -170,9 +170,12 @@ class Stream(Generic[K, V]):
     @overload
     def key_by(self, function: Callable[[V], L], *, key: Format[L]) -> Stream[L, V]: ...
     def key_by(self, function: Callable[[V], Any], *, key: Any = str) -> Stream[Any, V]:
-        """Give each record a new key. The next stateful step then reads through a repartition topic."""
+        """Give each record a new key. The next stateful step then reads through a repartition topic.
+
+        As in SQL, None is a group for aggregates, and matches nothing in a join.
+        """
         _check_step(function, "key_by")
-        return self._then("key_by", stateless.KeyBy, function, role=Role.REKEY, key=key_codec(key))
+        return self._then("key_by", stateless.KeyBy, function, role=Role.REKEY, key=computed_key_codec(key))
 
     def records(self) -> Stream[K, Record[K, V]]:
         """Replace each value with the whole `Record`, for functions that need the key, timestamp or
@@ -214,7 +217,7 @@ class Stream(Generic[K, V]):
         has_one_value_type = len({(each.value.name, each.value.type) for each in inputs}) == 1
         codec = self._step.value if has_one_value_type and value is None else codec_of(value)
         name = "-".join(sorted({each.name for each in inputs}))
-        # None can be the key of a table's group. If another input can lack keys, None keeps that meaning.
+        # None can be the key of a group. If another input can lack keys, None keeps that meaning.
         key = next((each.key for each in inputs if each.key.null_key is None), self._step.key)
         return self._then(
             "merge", Operator, None, role=Role.MERGE, name=name, inputs=inputs, key=key, value=codec
@@ -539,58 +542,21 @@ class Table(Generic[K, V]):
 
     @overload
     def group_by(
-        self,
-        function: Callable[[V], str | None],
-        *,
-        nulls: Literal["drop"] | None = None,
-        version: int | str | None = None,
-    ) -> Groups[str, V]: ...
-    @overload
-    def group_by(
-        self,
-        function: Callable[[V], str | None],
-        *,
-        nulls: Literal["group"],
-        version: int | str | None = None,
+        self, function: Callable[[V], str | None], *, version: int | str | None = None
     ) -> Groups[str | None, V]: ...
     @overload
     def group_by(
-        self,
-        function: Callable[[V], L | None],
-        *,
-        key: Format[L],
-        nulls: Literal["drop"] | None = None,
-        version: int | str | None = None,
-    ) -> Groups[L, V]: ...
-    @overload
-    def group_by(
-        self,
-        function: Callable[[V], L | None],
-        *,
-        key: Format[L],
-        nulls: Literal["group"],
-        version: int | str | None = None,
+        self, function: Callable[[V], L | None], *, key: Format[L], version: int | str | None = None
     ) -> Groups[L | None, V]: ...
     def group_by(
-        self,
-        function: Callable[[V], Any],
-        *,
-        key: Any = str,
-        nulls: Nulls | None = None,
-        version: int | str | None = None,
+        self, function: Callable[[V], Any], *, key: Any = str, version: int | str | None = None
     ) -> Groups[Any, V]:
-        """Group the rows by the key that `function` returns, like SQL's GROUP BY. With another `version`, all
-        rows are aggregated again.
-
-        With `nulls="group"`, the rows for which it returns None form a group with the key None, as in SQL.
-        With `nulls="drop"` they are in no group, as in Kafka Streams. By default they are dropped with a
-        warning.
+        """Group the rows by the key that `function` returns, like SQL's GROUP BY. The rows for which it
+        returns None form a group too. With another `version`, all rows are aggregated again.
         """
         _check_step(function, "group_by")
-        if nulls not in (None, "group", "drop"):
-            raise ValueError(f"nulls must be 'group' or 'drop', not {nulls!r}")
         return Groups(
-            self._graph, self._partitioned(), function, key_codec(key), version_text(version), nulls=nulls
+            self._graph, self._partitioned(), function, computed_key_codec(key), version_text(version)
         )
 
     def with_headers(self, function: Callable[[Record[K, V | None]], HeadersArgument]) -> Table[K, V]:
@@ -708,12 +674,12 @@ class Table(Generic[K, V]):
             value=codec_of(value),
             version=version,
         )
-        return Table(
-            self._graph,
-            step,
-            lambda fetch, key: join.result(self._read(fetch, key), other._read(fetch, key)),
-            self._stores + other._stores,
-        )
+
+        def read_pair(fetch: Fetch, key: bytes) -> Any:
+            can_match = not has_null(step.key, key) or step.topic in self._graph.inherited
+            return join.result(self._read(fetch, key), other._read(fetch, key) if can_match else None)
+
+        return Table(self._graph, step, read_pair, self._stores + other._stores)
 
     def _partitioned(self) -> Step:
         if self._everywhere:
@@ -729,18 +695,11 @@ class Groups(Generic[K, V]):
     """A table's rows, grouped by `Table.group_by`."""
 
     def __init__(
-        self,
-        graph: Graph,
-        table: Step,
-        by: Callable[[V], K | None],
-        key: Codec,
-        version: str,
-        *,
-        nulls: Nulls | None = None,
+        self, graph: Graph, table: Step, by: Callable[[V], K | None], key: Codec, version: str
     ) -> None:
         self._graph = graph
         self._table = table
-        self._keys = GroupKeys(by, key, nulls)
+        self._keys = GroupKeys(by, key)
         self._version = version
 
     def agg(self, *, name: str = "", **aggregates: Aggregate[V]) -> Table[K, dict[str, Any]]:
@@ -856,6 +815,7 @@ class Windows(Generic[K, V]):
             None,
             role=Role.LATE,
             name=f"{self._first.name}.late",
+            key=self._source.key,
             value=self._source.value,
         )
         return Stream(self._graph, self._late)

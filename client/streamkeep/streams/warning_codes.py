@@ -29,11 +29,6 @@ class WarningCode(StrEnum):
 
     # --- Aggregates ---
 
-    NO_GROUP = "no-group"
-    """`group_by` has left out rows whose group is None. Pass
-    [`nulls=`](streams-semantics.md#aggregates-of-tables).
-    """
-
     # --- Inputs ---
 
     INPUT_DELETED = "input-deleted"

@@ -60,7 +60,7 @@ def test_groups_equal_duckdbs_through_changes_moves_deletions_and_restarts(seed,
     app, groups = grouping(**{each.__name__: each(VALUE) for each in SQL})
     query = f"""SELECT g, {{{", ".join(f"'{each.__name__}': {sql}" for each, sql in SQL.items())}}}
         FROM (SELECT r->>0 AS g, (r->>1)::DOUBLE AS v FROM unnest(?::JSON::JSON[]) t(r))
-        WHERE g IS NOT NULL GROUP BY g"""
+        GROUP BY g"""
 
     def row(deleted):
         value = rng.choice([None, rng.randint(-40, 40), rng.randint(-160, 160) / 4])
@@ -73,8 +73,13 @@ def test_groups_equal_duckdbs_through_changes_moves_deletions_and_restarts(seed,
             table |= changed
             if rng.random() < 0.3:
                 test.restart()
-            expected = dict(database.execute(query, [encode_json([*table.values()]).decode()]).fetchall())
-            assert final_table(test.read("out")) == dict(groups.items()) == expected
+            expected = dict(
+                database.execute(query, [encode_json([*filter(None, table.values())]).decode()]).fetchall()
+            )
+            written = {
+                None if key == "\0null" else key: it for key, it in final_table(test.read("out")).items()
+            }
+            assert written == dict(groups.items()) == expected
         send(test, **dict.fromkeys(table))
         assert not final_table(test.read("out")) and not any(test._run._backends.values())
 
@@ -207,20 +212,6 @@ def test_an_aggregate_that_cannot_remove_a_row_is_refused(aggregate):
         grouping(wrong=aggregate)
 
 
-def codes(caplog):
-    return [each.code for each in caplog.records]
-
-
-@pytest.mark.parametrize(("nulls", "warnings"), [(None, ["no-group"]), ("drop", [])])
-def test_rows_without_a_group_are_left_out_with_one_warning_unless_that_is_intended(nulls, warnings, caplog):
-    app = App("a")
-    groups = app.table("in", key=str, value=list).group_by(GROUP, nulls=nulls).agg(n=count())
-    with app.test(partitions=2) as test:
-        send(test, a=["g"], b=[None], c=[None])
-        send(test, d=[None])
-        assert (dict(groups.items()), codes(caplog)) == ({"g": {"n": 1}}, warnings)
-
-
 @pytest.mark.parametrize(
     ("key", "group", "written"),
     [(str, "null", b"\0null"), (int, 0, b"null"), (date, date.min, b"null"), (Decimal, Decimal(0), b"null")],
@@ -228,7 +219,7 @@ def test_rows_without_a_group_are_left_out_with_one_warning_unless_that_is_inten
 def test_the_group_of_none_is_a_key_for_queries_outputs_joins_and_later_groups(key, group, written):
     app = App("a", errors="skip")
     rows = app.table("in", key=str, value=list)
-    groups = rows.group_by(lambda row: (None, group)[row[0]], key=key, nulls="group").agg(n=count())
+    groups = rows.group_by(lambda row: (None, group)[row[0]], key=key).agg(n=count())
     groups.to("out", key=key)
     names = app.table("names", key=key, value=str)
     named, inner = groups.left_join(names, lambda row, _: row), names.join(groups, max)

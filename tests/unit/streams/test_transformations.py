@@ -157,7 +157,7 @@ async def cancelled(number):
 
 def by_pair(stream):
     """The key of 0 can be written, but not read back as its type."""
-    return stream.key_by(lambda n: ("k", 1 if n else None), key=tuple[str, int])
+    return stream.key_by(lambda n: ("k", 1 if n else "one"), key=tuple[str, int])
 
 
 def stop_iteration(number):
@@ -176,7 +176,6 @@ FAILING = {
     "map_async": (lambda s: s.map_async(divide), [6, 3]),
     "cancelled": (lambda s: s.map_async(cancelled), [6, 3]),
     "map_batches": (lambda s: s.map_batches(lambda batch: [6 // n for n in batch]), [6, 3]),
-    "no key": (lambda s: s.key_by(lambda n: "k" if n else None).count(), [2]),
     "wrong key": (lambda s: s.key_by(lambda n: n and "k").count(), [2]),
     "unreadable key": (lambda s: by_pair(s).count(), [2]),
     "unreadable key of a window": (

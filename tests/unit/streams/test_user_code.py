@@ -4,7 +4,7 @@ whether a record has passed through an internal topic.
 
 import math
 from dataclasses import dataclass, field
-from decimal import Decimal
+from datetime import timedelta
 from functools import partial
 from typing import NamedTuple
 
@@ -412,7 +412,7 @@ GROUPINGS = {
 @pytest.mark.parametrize("is_one_batch", [False, True])
 @pytest.mark.parametrize(
     ("aggregate", "prices", "rejected"),
-    [(most, [5, "7", 6], ["7"]), (least, ["7", 5, "8", 6], [5, 6]), (total, [1.5, "d2", 2.0], ["d2"])],
+    [(most, [5, "7", 6], ["7"]), (least, ["7", 5, "8", 6], [5, 6]), (total, [1.5, "2s", 2.0], ["2s"])],
 )
 def test_a_mistyped_value_is_set_aside_with_or_without_key_by(
     grouping, is_one_batch, aggregate, prices, rejected
@@ -420,7 +420,7 @@ def test_a_mistyped_value_is_set_aside_with_or_without_key_by(
     def outcome(rekey):
         app = App("a", errors="dead")
         bids = GROUPINGS[grouping](rekey(app.stream("in", key=str, value=dict)))
-        price = aggregate(lambda bid: Decimal(2) if bid["price"] == "d2" else bid["price"])
+        price = aggregate(lambda bid: timedelta(seconds=2) if bid["price"] == "2s" else bid["price"])
         bids.agg(price=price, bids=count()).to("out")
         with app.test() as test:
             for time, each in enumerate(prices):

@@ -47,6 +47,7 @@ from streamkeep.streams.engine.operator import Operator, StatefulOperator, unrea
 from streamkeep.streams.engine.reach import has_foreign_key_join
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
+from streamkeep.streams.null_keys import has_null
 
 _LENGTH_BYTES = 4
 _decode_row = msgspec.msgpack.Decoder(JoinedRow).decode
@@ -142,7 +143,7 @@ class ForeignKeys(StatefulOperator):
             codec.decode(data)
         except Exception as error:
             raise unreadable_key_error(data, error) from error
-        return data
+        return None if has_null(codec, data) and not self.step.is_inherited else data
 
 
 class Requests(Operator):

@@ -20,6 +20,7 @@ from streamkeep.streams.engine.state.history import History, Version
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
+from streamkeep.streams.null_keys import has_null
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep_common.limits import MIB
 
@@ -82,6 +83,8 @@ class GlobalLookup(Operator):
         batch, encoded = self.apply(skipping_none(codec.encode), batch, keys)
         if on is not None:
             batch, encoded = self.without_failed(batch, encoded, unreadable_keys(codec, encoded))
+        if not self.step.is_inherited and b"null" in b"".join(filter(None, encoded)):
+            encoded = [None if key is None or has_null(codec, key) else key for key in encoded]
         _emit_joined(self, join, *self.apply(skipping_none(find), batch, encoded))
 
 
@@ -180,6 +183,8 @@ class TableLookup(StatefulOperator):
             pass
 
     def _find(self, key: bytes, time: int) -> Any:
+        if b"null" in key and self.matches_nothing(key):
+            return None
         visible = max(time, self.frontier.time)
         version = self.history.find(key, visible)
         # A key without any version may have had one that was deleted and then dropped.
@@ -265,7 +270,8 @@ class StreamJoin(ClosingOperator):
                 late.append(index)
             elif time + self._join.grace_ms < watermark:
                 partly_late.append(index)
-            rows += self._match(key, time, record)
+            if not self.matches_nothing(key):
+                rows += self._match(key, time, record)
             self._buffer.put(time, key, [*(self._buffer.get(time, key) or ()), record])
         self._emit(rows)
         keep_late(self, batch, late)

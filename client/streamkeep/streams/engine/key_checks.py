@@ -129,6 +129,8 @@ class Placement:
         if self._watch is None:
             return
         distinct = dict.fromkeys(keys)
+        if len(self._step.inputs) > 1 and self._step.key.null_key:  # It matches nothing, wherever it is.
+            distinct.pop(self._step.key.null_key, None)
         if self._is_strict:
             if stray := self._watch.stray(distinct, self._partition):
                 raise self._stray_error(*stray, side)

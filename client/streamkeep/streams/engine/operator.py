@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
 from types import NoneType
 from typing import Any
 
@@ -23,6 +25,7 @@ from streamkeep.streams.engine.state.store import Store
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.exact import UnstorableValueError
+from streamkeep.streams.null_keys import has_null
 from streamkeep.streams.published_types import with_types
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.limits import MAX_BATCH_BYTES
@@ -31,6 +34,7 @@ from streamkeep_common.records import FRAME_HEADER_BYTES
 _MAX_RECORD_BYTES = MAX_BATCH_BYTES - FRAME_HEADER_BYTES
 _ROW_OVERHEAD_BYTES = 48
 """The most that an internal topic adds to the size of a record."""
+_FAST_ENCODERS: Mapping[str, Callable[[Any], bytes]] = {"str": str.encode, "bytes": bytes.__bytes__}
 _POSTPONING = frozenset(Role) - {Role.AGGREGATE, Role.WINDOW, Role.STREAM_JOIN, Role.SEND}
 """The steps for which a failed correction can be repeated. The others never get a row twice."""
 
@@ -195,14 +199,12 @@ class Operator:
         """Serialize a batch's keys. Return a batch of the records whose key is valid, and their serialized
         keys.
 
-        The other records are handled by the application's error policy. A missing key is valid only with
-        `required=False`.
+        The other records are handled by the application's error policy. A missing key is valid if the
+        step takes the key None, or with `required=False`.
         """
         codec = self.step.inputs[side].key if side else self.step.key
         adds_defaults = codec.defaults is not None and codec.defaults.are_written
-        keys, errors = map_column(
-            codec.encode, all_with_defaults(batch.keys) if adds_defaults else batch.keys
-        )
+        keys, errors = serialized_keys(codec, all_with_defaults(batch.keys) if adds_defaults else batch.keys)
         for index, error in errors.items():
             errors[index] = TypeError(
                 f"the key {batch.keys[index]!r} cannot be written as {codec.name} ({error}); "
@@ -211,16 +213,32 @@ class Operator:
         if required and codec.name not in ("str", "bytes"):
             errors |= unreadable_keys(codec, keys)
             check_equal_keys_have_equal_bytes(self.step, self.context, keys)
-        # Both encoders refuse None, so the slow search is needless if they have accepted every key.
-        may_have_none = errors or codec.encode not in (str.encode, bytes.__bytes__)
-        if may_have_none and codec.null_key is None and None in batch.keys:
+        # The encoders of text and bytes refuse None, so the slow search is needless if nothing has failed.
+        may_have_none = errors or codec.null_key or codec.name not in _FAST_ENCODERS
+        if may_have_none and (codec.null_key is None or self._null_key is None) and None in batch.keys:
             for index in (index for index, key in enumerate(batch.keys) if key is None):
-                keys[index] = None
-                if required:
+                keys[index] = self._null_key
+                if required and self._null_key is None:
                     errors[index] = ValueError("the record has no key; give it one with key_by")
                 else:
                     errors.pop(index, None)
         return self.without_failed(batch, keys, errors)
+
+    @cached_property
+    def _null_key(self) -> bytes | None:
+        """The bytes of the key None, unless this step must refuse it."""
+        step = self.step
+        if step.role in (Role.AGGREGATE, Role.WINDOW, Role.PROCESS) and any(
+            each.role is Role.SOURCE and not each.is_table for each in step.upstream(within_task=True)
+        ):
+            # Records without a key are in every partition, and an inherited step lacks the earlier ones.
+            is_whole = self.context.environment.partitions[step] == 1 and not step.is_inherited
+            return step.key.null_key if is_whole else None
+        return step.key.null_key
+
+    def matches_nothing(self, key: bytes) -> bool:
+        """Return whether a join must find no partner for a serialized key, as SQL finds none for NULL."""
+        return b"null" in key and not self.step.is_inherited and has_null(self.step.key, key)
 
     def encode_records(self, batch: Columns, side: int = 0) -> tuple[Columns, list[bytes]]:
         """Serialize a batch from the step's input number `side`. Return the batch with its values serialized,
@@ -325,6 +343,14 @@ def _unrun_errors(results: Sequence[Any], unrun: tuple[type, ...]) -> dict[int, 
     if not (wrong := {kind for kind in set(map(type, results)) if issubclass(kind, unrun)}):
         return {}
     return {index: unrun_error(each) for index, each in enumerate(results) if type(each) in wrong}
+
+
+def serialized_keys(codec: Codec, keys: Sequence[Any]) -> tuple[list[Any], dict[int, Exception]]:
+    """Like `map_column(codec.encode, keys)`, but without a Python call for ordinary text and bytes."""
+    if codec.name in _FAST_ENCODERS:
+        with suppress(TypeError, ValueError):
+            return list(map(_FAST_ENCODERS[codec.name], keys)), {}
+    return map_column(codec.encode, keys)
 
 
 def unreadable_keys(codec: Codec, keys: Sequence[bytes | None]) -> dict[int, Exception]:

@@ -73,7 +73,7 @@ class TableJoin(StatefulOperator):
         for index, key in enumerate(keys):
             before = self.store.get(key) or [None, None]
             pair = before.copy()
-            pair[side] = batch.values[index]
+            pair[side] = None if side and self.matches_nothing(key) else batch.values[index]
             self.store.put(key, None if pair == [None, None] else pair)
             if has_pending or pair[side] is None:
                 self.store.put(_MARK + key, None)
@@ -96,7 +96,7 @@ class TableJoin(StatefulOperator):
 
     def replace_pairs(self, batch: Columns) -> None:
         """Set both rows of each key at once, so that no result has only one of them. They are the values."""
-        batch, keys = self.encode_keys(batch)
+        batch, keys = self._encode_pairs(batch)
         has_result, changed = self.step.config.has_result, []
         for index, (key, pair) in enumerate(zip(keys, batch.values, strict=True)):
             if has_result(*pair) or has_result(self.row(0, key), self.row(1, key)):
@@ -111,7 +111,7 @@ class TableJoin(StatefulOperator):
 
     def correct(self, batch: Columns, rewrite: Rewrite) -> None:
         """Like `replace_pairs`, for rows or functions that a change of the program has altered."""
-        batch, keys = self.encode_keys(batch)
+        batch, keys = self._encode_pairs(batch)
         has_result = self.step.config.has_result
         parts: dict[bool, list[tuple[Recomputed, Any, Any]]] = {False: [], True: []}
         for key, pair, time in zip(keys, batch.values, batch.times, strict=True):
@@ -162,6 +162,13 @@ class TableJoin(StatefulOperator):
                 self.context.postpone(self.step.label, pairs.keys[index], error)
                 self._set_mark(key, _Mark.PENDING | _Mark.UNCOUNTED)
         return pairs.take(kept)
+
+    def _encode_pairs(self, batch: Columns) -> tuple[Columns, list[bytes]]:
+        batch, keys = self.encode_keys(batch)
+        pairs = zip(keys, batch.values, strict=True)
+        return batch.with_values(
+            [[it[0], None] if self.matches_nothing(key) else it for key, it in pairs]
+        ), keys
 
     def _as_pairs(self, batch: Columns, keys: Sequence[bytes], side: int) -> Columns:
         pairs = [self._pair(key, row, side) for key, row in zip(keys, batch.values, strict=True)]

@@ -17,7 +17,7 @@ from streamkeep.streams.options import Options
 from streamkeep.streams.refusals import refusing_together
 from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.earlier_results import origin_ids, origins_read
-from streamkeep.streams.runtime.fill_plan import plan_filling, program_digest
+from streamkeep.streams.runtime.fill_plan import keep_groups_without_none, plan_filling, program_digest
 from streamkeep.streams.runtime.input_gaps import (
     check_reset,
     find_lead_in_starts,
@@ -254,6 +254,8 @@ async def _with_progress(client: Client, plan: Plan, kept: About) -> Plan:
     }
     offsets |= await state_marks.group_offsets(ClusterAdmin(client), graph.app)
     committed = {each: metadata_of(at) for each, at in offsets.items()}
+    if keep_groups_without_none(graph, plan.current, committed.values()):
+        filling = plan_filling(graph, plan.current)
     read = {each.topic for each, at in offsets.items() if at.offset and each.topic in plan.current.sources}
     return replace(
         plan,

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from streamkeep._program.code_digest import BYTECODE, code_digest
 from streamkeep.streams.codecs import Codec
-from streamkeep.streams.engine.fill_work import Code, FillPlan, short_name
+from streamkeep.streams.engine.fill_work import Code, Committed, FillPlan, short_name
 from streamkeep.streams.engine.grouping.ranking import Ranking
 from streamkeep.streams.engine.grouping.rows import GroupRows
 from streamkeep.streams.engine.stateless import MapRows
@@ -64,6 +64,18 @@ def program_digest(graph: Graph) -> str:
 def _grouping(step: Step) -> list[object]:
     listed = (part for each in step.config.listings for part in _format(each.codec))
     return [*step.config.definition, *_shape(step.config.key.type), *listed]
+
+
+def keep_groups_without_none(graph: Graph, about: About, committed: Iterable[Committed]) -> bool:
+    """Let each `group_by` with which 0.8.0 left out None do so until its code changes, since the upgrade
+    must recompute nothing. Only its digest tells. Return whether there is such a step.
+    """
+    digests = {digest for each in committed for digest in each.digests}
+    steps = [each for each in graph.steps if each.operator is GroupRows]
+    for step in steps:
+        step.config.drops_none = True
+        step.config.drops_none = step.is_inherited and _rows_digest(step, about) in digests
+    return any(each.config.drops_none for each in steps)
 
 
 def _rows_digest(step: Step, about: About) -> str:

@@ -106,7 +106,10 @@ class Graph:
             check_same_keys(left.name, left.key, other.name, other.key)
         name = name or ".".join([left.name, action, *(other.name for other in others)])
         is_table = role in TABLES
-        key = with_null_key(left.key) if is_table and any(each.key.null_key for each in others) else left.key
+        has_groups = role in (Role.AGGREGATE, Role.WINDOW) or (
+            is_table and any(it.key.null_key for it in others)
+        )
+        key = with_null_key(left.key) if has_groups else left.key
         return self.add(
             Step(role, action, name, inputs, key, value, operator, config, "", traits, is_table, version)
         )

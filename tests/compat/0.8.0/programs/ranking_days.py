@@ -29,7 +29,7 @@ def rank(producer, players):
         row = player and json.dumps({"name": name, "team": player[0], "points": player[1]}).encode()
         producer.send_and_wait("players", row, key=name.encode())
     app = App("league")
-    teams = app.table("players", key=str, value=dict).group_by(lambda row: row["team"], nulls="group")
+    teams = app.table("players", key=str, value=dict).group_by(lambda row: row["team"])
     teams.top(2, by=lambda row: row["points"]).to_rows("leaders", key=("side", "rank"))
     teams.agg(points=collect(3, lambda row: row["points"])).to_rows("squads", key="side")
     app.run(EAST, until="end")

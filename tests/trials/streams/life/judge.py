@@ -20,7 +20,7 @@ CREATE VIEW regions AS SELECT key, time,
 """
 COLUMNS = {
     "n": "count(*) FILTER (id >= {})",
-    "spent": "coalesce(sum(amount) FILTER (id >= {}), 0)",
+    "spent": "sum(amount) FILTER (id >= {})",
     "most": "max(amount) FILTER (id >= {})",
 }
 OF_GROUPS = {

@@ -189,7 +189,8 @@ class Program:
         def group(row):
             return row.value.region if by == "region" else {2: "low", 3: "high"}.get(row.value.tier)
 
-        groups = self._of_tier(least_tier).with_key().group_by(group, nulls=nulls)
+        rows = self._of_tier(least_tier).with_key()
+        groups = rows.filter(lambda row: nulls == "group" or group(row) is not None).group_by(group)
         return groups.top(limit, by=lambda row: row.value.tier, ascending=ascending, name="ranked")
 
     def _rollup(self, by):

@@ -156,7 +156,7 @@ def _types(group):
 def _grouped(rows, group):
     if len(group) == 1:
         kind = COLUMNS[group[0]].python_type
-        return rows.group_by(lambda row: getattr(row, group[0]), key=kind, nulls="group")
+        return rows.group_by(lambda row: getattr(row, group[0]), key=kind)
     return rows.group_by(lambda row: tuple(getattr(row, each) for each in group), key=tuple[*_types(group)])
 
 

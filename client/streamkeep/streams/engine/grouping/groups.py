@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -17,15 +17,12 @@ from streamkeep_common.limits import KIB
 MAX_CONTRIBUTION_BYTES = 8 * KIB
 """It keeps a page of values well within the size of a changelog record."""
 
-Nulls = Literal["group", "drop"]
-
 
 class GroupKeys(NamedTuple):
     """The arguments of `group_by`. `by` returns a row's group."""
 
     by: Callable[[Any], Any]
     codec: Codec
-    nulls: Nulls | None = None
 
 
 class GroupChange(Struct, array_like=True, gc=False):
@@ -67,10 +64,10 @@ class Grouping:
 
     def __init__(self, name: str, keys: GroupKeys, aggregates: Mapping[str, Count]) -> None:
         self.name = name
-        self.by, self.nulls = keys.by, keys.nulls
+        self.by = keys.by
         self.key = with_null_key(keys.codec)
-        """Whatever `nulls` says, the group of None may be left from another version, and must be deleted."""
-        self.encode_group = self.key.encode if self.nulls == "group" else keys.codec.encode
+        self.drops_none = False
+        """Set at a deployment while the step has the code with which 0.8.0 left out the group None."""
         self.aggregates = aggregates
         self.kinds = {column: aggregates[column].kind for column in sorted(aggregates)}
         self.listings = [each for each in aggregates.values() if isinstance(each, Listing)]
@@ -80,10 +77,12 @@ class Grouping:
         attributes = [(each, Any, None) for each in self.fields]
         self.values_type = msgspec.defstruct("Values", attributes, rename=self.fields, gc=False)
         """The values of a contribution. One from before an aggregate was added has None for it."""
-        self.definition = (self.by, *((it, *aggregates[it].definition) for it in self.kinds))
-        """The functions and types on which a row's contribution depends."""
-        if self.nulls == "group":  # Otherwise the digest stays that of the releases without the option.
-            self.definition += ("nulls",)
+
+    @property
+    def definition(self) -> tuple[object, ...]:
+        """The functions and types on which a row's contribution depends, in the form that 0.8.0 gave them."""
+        columns = ((it, *self.aggregates[it].definition) for it in self.kinds)
+        return (self.by, *columns, *(() if self.drops_none else ("nulls",)))
 
     def result(self, group: Any, /) -> Any:
         return None if group.emitted is None else self.compute(group)

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from streamkeep.streams.codecs import Codec, key_codec, msgpack_codec
+from streamkeep.streams.codecs import Codec, msgpack_codec
 from streamkeep.streams.engine.columns import Columns, columns_of
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.grouping.groups import GroupChange, Grouping, GroupKeys
@@ -27,6 +27,7 @@ from streamkeep.streams.engine.grouping.reversible import Top
 from streamkeep.streams.engine.grouping.values import by_type
 from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.step import Step
+from streamkeep.streams.null_keys import computed_key_codec
 from streamkeep_common.limits import MIB
 
 _COLUMN = "row"
@@ -59,7 +60,7 @@ class Ranking(Grouping):
             )
         super().__init__(name, keys, {_COLUMN: top})
         self.value = top.codec
-        self.ranked_key = key_codec(GenericAlias(tuple, (keys.codec.type | None, int)))
+        self.ranked_key = computed_key_codec(GenericAlias(tuple, (keys.codec.type | None, int)))
 
     def result(self, stored: Any) -> Any:
         return self.value.decode(stored.data)

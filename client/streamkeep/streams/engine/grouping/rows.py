@@ -20,12 +20,8 @@ from streamkeep.streams.engine.grouping.members import contributed
 from streamkeep.streams.engine.grouping.positions import key_position
 from streamkeep.streams.engine.grouping.reversible import Count, Listing, Total
 from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
-from streamkeep.streams.engine.operator import StatefulOperator, unreadable_keys
+from streamkeep.streams.engine.operator import StatefulOperator, serialized_keys, unreadable_keys
 from streamkeep.streams.engine.step import Step
-from streamkeep.streams.warning_codes import WarningCode, warn
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 _SEPARATOR = b"\n"
 """What follows a stored contribution's JSON and comma, before its group's key. Compact JSON never has it."""
@@ -68,7 +64,7 @@ class GroupRows(StatefulOperator):
         """Return the rows' contributions in their stored form, and the errors by index. A row has none if it
         is deleted, has no group, or fails.
         """
-        grouped, groups, errors = self._groups(row_keys, rows)
+        grouped, groups, errors = self._groups(rows)
         keys, key_errors = self._group_keys(groups)
         values, value_errors = self._values(picker(grouped)(row_keys), picker(grouped)(rows))
         errors |= {grouped[index]: error for index, error in (value_errors | key_errors).items()}
@@ -118,39 +114,23 @@ class GroupRows(StatefulOperator):
     def _send(self, changes: dict[bytes, GroupChange]) -> None:
         self.emit(Columns(list(changes), list(changes.values()), [each.time for each in changes.values()]))
 
-    def _groups(
-        self, keys: Sequence[bytes], rows: Sequence[Any]
-    ) -> tuple[Sequence[int], Sequence[Any], Errors]:
+    def _groups(self, rows: Sequence[Any]) -> tuple[Sequence[int], Sequence[Any], Errors]:
         """Return the indexes of the rows that have a group, those groups, and the errors by index."""
         present = [index for index, row in enumerate(rows) if row is not None]
         groups, failures = map_column(self._grouping.by, picker(present)(rows))
         if NoneType not in set(map(type, groups)):
             return present, groups, {}
         left_out = set(failures)
-        if self._grouping.nulls != "group":
+        if self._grouping.drops_none:
             left_out = {at for at, group in enumerate(groups) if group is None}
-        if self._grouping.nulls is None and len(left_out) > len(failures):
-            self._warn_of_no_group(keys[present[min(left_out.difference(failures))]])
         pick = picker([at for at in range(len(groups)) if at not in left_out])
         return pick(present), pick(groups), {present[at]: error for at, error in failures.items()}
-
-    def _warn_of_no_group(self, key: bytes) -> None:
-        if self.context.environment.may_warn("no group", self.step.name, once=True):
-            warn(
-                _logger,
-                WarningCode.NO_GROUP,
-                "step '%s' leaves out the rows whose group is None, such as that of key %r, so they are in "
-                'no result. Pass nulls="group" to group_by to give them a group, as SQL does, or '
-                'nulls="drop" if this is intended.',
-                self._grouping.name,
-                key,
-            )
 
     def _group_keys(self, groups: Sequence[Any]) -> tuple[list[bytes], Errors]:
         codec = self._grouping.key
         adds_defaults = codec.defaults is not None and codec.defaults.are_written
         whole = all_with_defaults(groups) if adds_defaults else groups
-        keys, errors = map_column(self._grouping.encode_group, whole)
+        keys, errors = serialized_keys(codec, whole)
         for index, error in errors.items():
             if isinstance(groups[index], UNRUN):
                 errors[index] = unrun_error(groups[index])
