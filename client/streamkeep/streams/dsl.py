@@ -355,7 +355,7 @@ class Stream(Generic[K, V]):
         `grace`. With `latest=True`, it matches the key's latest row, whatever their times, and no old rows
         are kept. A replay may then give other results.
 
-        A table with `everywhere=True` is always read in its current state. For such a table, `on` may be a
+        A table with `everywhere=True` has no old rows, and needs `latest=True`. For it, `on` may be a
         function that computes the lookup key from the record's value. A record fails if that key does not
         have the type of the table's keys.
 

@@ -21,9 +21,6 @@ class WarningCode(StrEnum):
     LATE_RECORDS = "late-records"
     """Records came [too late](streams-semantics.md#late-records) for a window or a join."""
 
-    NEWER_ROW = "newer-row"
-    """A join with a table found only a row that is newer than the record."""
-
     TIME_HELD_BACK = "time-held-back"
     """A step waits for a partition that gets no records."""
 

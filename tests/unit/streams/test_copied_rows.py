@@ -1,8 +1,13 @@
 """A row that a database had before it was captured joins with records that are older than its copy."""
 
+from functools import partial
+
 import pytest
 
-from streamkeep.streams import App
+from streamkeep.streams import App, TopologyError
+from streamkeep.streams.engine.context import Write
+from streamkeep.streams.topology.planner import plan
+from tests.support.streams.rolling import Rolling
 
 COPY = 1_000
 
@@ -80,3 +85,25 @@ def test_a_record_is_late_if_nothing_tells_whether_its_newer_row_existed():
         capture(test, "c", "eve", COPY + 10, key="new")
         assert (found(test, 5, key="unknown"), found(test, 5, key="new"), test.metrics.late) == ([], [], 0)
         assert (found(test, 5), test.metrics.late) == ([], 1)
+
+
+@pytest.mark.parametrize("kind", ["join", "left_join"])
+def test_a_new_join_with_a_global_table_must_ask_for_the_latest_row(kind):
+    app = joining(kind=kind, everywhere=True)
+    with pytest.raises(TopologyError, match=r"test_copied_rows.py:\d+.*latest=True"), app.test():
+        pass
+    assert plan(app._graph, {"events"}).steps
+
+
+def test_changed_code_computes_a_copied_row_again_although_it_has_a_later_version():
+    def program(app, factor=1):
+        rows = app.table("rows", key=str, value=int).map(lambda row: row * factor)
+        app.stream("events", key=str).join(rows, lambda _, row: row).to("out")
+
+    app = Rolling(program)
+    headers = [[("op", b"r")], [("op", b"u")]]
+    app.run.write(Write("rows", [b"k", b"k"], [b"1", b"2"], [COPY, COPY + 10], headers))
+    app.run.settle()
+    app.deploy(partial(program, factor=10))
+    app.send("events", k=0)
+    assert app.rows("out") == {"k": 10}

@@ -27,6 +27,7 @@ from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeo
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.key_samples import find_key_forms
+from streamkeep.streams.runtime.postgres_topics import wait_for_copies
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
@@ -227,6 +228,8 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     keep_formats(graph, current)
     declared.inherited = set(current.inherited or ())
     current.key_forms = await find_key_forms(client, plan)
+    joined = _newly_joined(graph, plan.stored).intersection(plan.existing)
+    await wait_for_copies(client, await origin_ids(client, joined))
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
     client_id += _placement_suffix(graph, current)
     retention = RetentionWarnings()
@@ -252,6 +255,14 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     return Deployment(
         layout, registry, client_id, retention, chosen, letter_bytes, current, filling, placements
     )
+
+
+def _newly_joined(graph: Graph, stored: About | None) -> set[str]:
+    """Return the topics of the tables that a stream is about to look up for the first time."""
+    known = stored.internal if stored else {}
+    joins = (each for each in graph.steps if each.role is Role.LOOKUP and each.topic not in known)
+    tables = {it.topic for join in joins for it in join.inputs[1].upstream() if it.role is Role.SOURCE}
+    return tables if stored else tables | graph.global_topics.keys()
 
 
 def _placement_suffix(graph: Graph, current: About) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.inputs import Receiver
+from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.ordering import InOrder, WaitForTable
 from streamkeep.streams.engine.recounts import rolled_up_window
 from streamkeep.streams.engine.reducers import Aggregation
@@ -109,6 +110,10 @@ class _Planner:
         elif step.role in STATEFUL:
             names = [step.name] if len(inputs) == 1 else [f"{step.name}.left", f"{step.name}.right"]
             inputs = tuple(self._keyed(step, each, name) for each, name in zip(inputs, names, strict=True))
+        elif step.operator is GlobalLookup and not (config[0].is_latest or step.is_inherited):
+            problem = f"table '{step.topic}' has everywhere=True, so it lacks the rows of a record's own time"
+            advice = "Pass latest=True to join with the current rows, or remove everywhere=True."
+            self.graph.refusals.append(Refusal(problem, advice, step.declared_at))
         source = rolled_up_window(step)
         operator = Rollup if source is not None and source.config.window.lateness_ms else step.operator
         self._planned[step] = self.graph.add(replace(step, inputs=inputs, config=config, operator=operator))
