@@ -6,16 +6,17 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from dataclasses import replace
 
-from streamkeep.streams.codecs import encode_by_type
+from streamkeep.streams.codecs import Codec, encode_by_type
 from streamkeep.streams.engine.inputs import Receiver
 from streamkeep.streams.engine.joins import GlobalLookup
 from streamkeep.streams.engine.ordering import InOrder, WaitForTable
 from streamkeep.streams.engine.recounts import rolled_up_window
 from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
-from streamkeep.streams.engine.step import STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.engine.step import STATEFUL, TIMED, Role, Step, underlying_table
 from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.errors import Refusal, TopologyError
+from streamkeep.streams.null_keys import with_null_key
 from streamkeep.streams.options import internal_topic
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.late_results import with_default_lateness
@@ -76,6 +77,12 @@ def _marked(steps: list[Step], inherited: Container[str]) -> list[Step]:
     return list(marked.values())
 
 
+def _taking_none(step: Step, key: Codec) -> Codec:
+    """Return the codec with which a step stores the key None. For an inherited one, such records fail."""
+    reads_stream = step.role in TIMED or step.role is Role.AGGREGATE
+    return with_null_key(key) if reads_stream and not step.is_inherited else key
+
+
 class _Planner:
     def __init__(
         self, declared: Graph, steps: list[Step], spread: Container[str], recorded: Container[str]
@@ -114,9 +121,13 @@ class _Planner:
             problem = f"table '{step.topic}' has everywhere=True, so it lacks the rows of a record's own time"
             advice = "Pass latest=True to join with the current rows, or remove everywhere=True."
             self.graph.refusals.append(Refusal(problem, advice, step.declared_at))
+        # Later steps keep the declared codec, so None is a missing key again unless it is a group's.
+        key = _taking_none(step, step.key)
         source = rolled_up_window(step)
         operator = Rollup if source is not None and source.config.window.lateness_ms else step.operator
-        self._planned[step] = self.graph.add(replace(step, inputs=inputs, config=config, operator=operator))
+        self._planned[step] = self.graph.add(
+            replace(step, inputs=inputs, key=key, config=config, operator=operator)
+        )
 
     def _keyed(self, step: Step, source: Step, name: str) -> Step:
         """Return the step from which the stateful `step` should read `source`. That is `source` itself, or a
@@ -133,6 +144,7 @@ class _Planner:
             CombiningSender if self._combines(step) else Sender,
             Repartition(step in self._needs_time, aggregation),
             role=Role.SEND,
+            key=_taking_none(step, source.key),
             name=name,
             topic=topic,
             declared_at=step.declared_at,
