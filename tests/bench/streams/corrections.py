@@ -26,7 +26,7 @@ def state_bytes(windows):
 
 def main(minutes):
     app = App("bench")
-    app.stream("clicks", key=str).window(tumbling("1m")).count().retain("1ms")
+    app.stream("clicks", key=str).window(tumbling("1m")).count()
     with app.test() as test:
         run, peak_bytes = test._run, 0
         (windows,) = (each for task in run.tasks.values() for each in task._windows)
@@ -49,4 +49,4 @@ def main(minutes):
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if sys.argv[1:] else 15)
+    main(int(sys.argv[1]) if sys.argv[1:] else 10)
