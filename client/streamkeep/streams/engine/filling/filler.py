@@ -254,9 +254,12 @@ class Filler:
             if checks_keys:
                 rows = {key: row for key, row in copies.items() if references.has_moved(key, row)} | rows
             if rows:
-                batch = replace(table.as_batch(rows, self._time), correction=None if is_new else Correction())
+                correction = Correction(table.may_be_mixed(rows))
+                batch = replace(table.as_batch(rows, self._time), correction=None if is_new else correction)
                 decode = skipping_none(table.step.value.decode)
                 references.receive(references.call_for_rows(decode, batch, batch.values), 0)
+                if correction.failed:
+                    self._stale.add(join.step)
             reviewed = join.review(keys, work.rewrite, self._time) if reviews else []
             yield size_of(rows.values()) + size_of(it for row in reviewed for it in (row.left, row.right))
 

@@ -39,8 +39,7 @@ class OutputWriter:
         rows, errors = map_column(
             lambda key: (step.key.decode(key), self._rows.value(key, stored[key])), keys
         )
-        is_mixed = self._rows.has_groups or any(map(self._table.awaits_correction, keys))
-        batch, correction = [], Correction(is_mixed)
+        batch, correction = [], Correction(self._rows.may_be_mixed(keys))
         for index, error in errors.items():
             if self._rows.fail(keys[index], error):
                 batch.append((step.key.decode(keys[index]), None, self._time))

@@ -71,8 +71,6 @@ class TableRows:
         """Whether joins store the rows as their producers wrote them."""
         self.derivations: list[Step] = []
         """The `map`, `filter` and `with_key` steps between the stored table and `step`, in their order."""
-        self.has_groups = any(each.role is Role.GROUP for each in step.upstream())
-        """Whether the rows come from a `group_by`, whose other tasks may have yet to regroup theirs."""
         self.has_postponed = False
         self.skipped: list[bytes] = []
         """The keys of the latest chunk whose rows could not be computed."""
@@ -103,10 +101,15 @@ class TableRows:
                     rows[key] = None
         return rows
 
+    def may_be_mixed(self, keys: Iterable[bytes]) -> bool:
+        """Return whether other tasks may have yet to regroup or to join any of these rows again."""
+        has_groups = any(each.role is Role.GROUP for each in self.step.upstream())
+        return has_groups or any(map(self.table.awaits_correction, keys))
+
     def fail(self, key: bytes, error: Exception) -> bool:
         """Apply the error policy to a row, and return True if it must then be deleted, as by an update that
         fails. A row that another version may have computed keeps its copy, and is tried again."""
-        if self._copies is not Copies.NONE and (self.has_groups or self.table.awaits_correction(key)):
+        if self._copies is not Copies.NONE and self.may_be_mixed([key]):
             self.join.context.postpone(self.join.step.label, key, error)
             self.skipped.append(key)
             self.has_postponed = True
