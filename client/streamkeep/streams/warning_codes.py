@@ -24,8 +24,6 @@ class WarningCode(StrEnum):
     TIME_HELD_BACK = "time-held-back"
     """A step waits for a partition that gets no records."""
 
-    # --- Aggregates ---
-
     # --- Inputs ---
 
     INPUT_DELETED = "input-deleted"
