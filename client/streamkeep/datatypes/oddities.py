@@ -63,7 +63,7 @@ class Diagnosis:
             return declarable(shape.column_type())
         if depth >= MAX_DEPTH:
             self.oddities.append(Oddity(values[0][0], path[:1], f"more than {MAX_DEPTH} levels of nesting"))
-            self.odd_records.update(position for position, _ in values)
+            self._note_odd(values)
             return JSON
         if shape.expected == JSON:
             position, text = next((each for each in values if isinstance(each[1], str)), (None, ""))
@@ -76,19 +76,18 @@ class Diagnosis:
             position, value = odd[0]
             shown = f"{'the string' if isinstance(value, str) else 'the value'} {excerpt(value)}"
             self.oddities.append(Oddity(position, path, f"{shown} among {family}", len(odd) < len(usual)))
-        is_union = shape.expected is not None and not shape.is_known
-        # Text holds every value, but a mixture within a list or an object makes the whole column text.
-        if not is_union and (family != "strings" or (depth > 0 and not shape.text_holds())):
-            self.odd_records.update(position for position, _ in odd)
+        if _needs_one_family(shape, family, depth):
+            self._note_odd(odd)
         if isinstance(usual[0][1], list):
             natural = list_type(self._type_of(shape.item_shape(), items_of(usual), path, depth + 1))
         elif isinstance(usual[0][1], dict):
             natural = self._object_type(shape, usual, path, depth)
         else:
             natural = declarable(shape_of(usual, shape.expected).column_type())
-        # A part that does not fit would make its whole column null, whereas text keeps every value.
-        prefers_text = depth > 0 and (is_union or family in ("numbers", "booleans"))
-        return TEXT if prefers_text and not all_fit(odd, natural) else natural
+        return TEXT if _prefers_text(shape, family, depth) and not all_fit(odd, natural) else natural
+
+    def _note_odd(self, values: Located) -> None:
+        self.odd_records.update(position for position, _ in values)
 
     def _object_type(self, shape: Shape, objects: Located, path: FieldPath, depth: int) -> ColumnType:
         if shape.expected and shape.expected.kind == "map":
@@ -118,6 +117,20 @@ class Diagnosis:
             self.oddities.append(Oddity(min(odd), path, detail))
             self.odd_records.update(odd)
         return map_type(TEXT, declarable(shape_of(items_of(objects)).column_type()))
+
+
+def _is_union(shape: Shape) -> bool:
+    return shape.expected is not None and not shape.is_known
+
+
+def _needs_one_family(shape: Shape, family: str, depth: int) -> bool:
+    """Text holds every value, but a mixture within a list or an object makes the whole column text."""
+    return not _is_union(shape) and (family != "strings" or (depth > 0 and not shape.text_holds()))
+
+
+def _prefers_text(shape: Shape, family: str, depth: int) -> bool:
+    """A part that does not fit would make its whole column null, whereas text keeps every value."""
+    return depth > 0 and (_is_union(shape) or family in ("numbers", "booleans"))
 
 
 def _split(shape: Shape, values: Located) -> tuple[str, Located, Located]:

@@ -266,8 +266,7 @@ class Results(StatefulOperator):
             if (row := update(before, message)) is before:
                 continue
             if batch.correction is not None or (side == 1 and _is_correction(before, message)):
-                row, corrected[key] = before.holding(row), batch.times[index]
-                assert is_transition(before.state, Event.CORRECTION, row.state)
+                row, corrected[key] = _corrected(before, row), batch.times[index]
             elif row.waiting is None:
                 try:
                     value = self._result(key, row)
@@ -434,6 +433,12 @@ class Results(StatefulOperator):
         if side == 0:
             return record
         return replace(record, keys=[self.step.key.decode(record.keys[0])], values=[row.left], origin=None)
+
+
+def _corrected(before: JoinedRow, newest: JoinedRow) -> JoinedRow:
+    row = before.holding(newest)
+    assert is_transition(before.state, Event.CORRECTION, row.state)
+    return row
 
 
 def _is_correction(row: JoinedRow, response: Response) -> bool:

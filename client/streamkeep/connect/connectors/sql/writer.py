@@ -260,8 +260,7 @@ class Writer:
         table = self._keyed(table)
         self._review(connection, table)
         self._notice_other_key(table, entries, records)
-        if self._settings.key_format == "auto":
-            self._check_quotes(connection, table, in_quotes(table, entries), records)
+        self._check_quotes(connection, table, in_quotes(table, entries), records)
         dialect = self._dialect(connection)
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
@@ -317,6 +316,8 @@ class Writer:
         self, connection: sa.Connection, table: Table, quoted: Sequence[Entry], records: Sequence[Record]
     ) -> None:
         """Raise Refused if a key's quotes may be part of it, or if removing them would add second rows."""
+        if self._settings.key_format != "auto":
+            return
         for position, key, fields in quoted:
             if fields is not None and is_quoted(key, table, self._settings):
                 record = records[position]
