@@ -53,7 +53,8 @@ def wallets(results, field_name="balance"):
 
 def fingerprints():
     apps = {"respelled": prices("respelled", {}), "wallets": wallets([])}
-    return {name: about(Layout(plan(app._graph), {name: 1})).fingerprint for name, app in apps.items()}
+    graphs = {name: plan(app._graph, {it.topic for it in app._graph.steps}) for name, app in apps.items()}
+    return {name: about(Layout(graph, {name: 1})).fingerprint for name, graph in graphs.items()}
 
 
 async def send(bootstrap, topic, values):

@@ -109,13 +109,17 @@ class Placement:
         joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
         self._follows_repartition = self._is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self._follows_repartition or (joins_source and not step.is_inherited)
-        is_checked = not joins_source and underlying_table(step.inputs[0]).role in STATEFUL - {Role.ORDER}
-        self._watch: PartitionerWatch | None = None
-        if self._partitions > 1 and (
-            self._is_strict or self._is_routed or (Role.SOURCE in roles and not is_checked)
-        ):
-            watch = PartitionerWatch(self._partitions, self._known_partitioners())
-            self._watch = context.environment.partitioners.setdefault(step, watch)
+        self._watch = self._shared_watch(reads_source=Role.SOURCE in roles)
+
+    def _shared_watch(self, *, reads_source: bool) -> PartitionerWatch | None:
+        """Return None if the keys cannot be misplaced, or an earlier step has checked them."""
+        first, *others = self._step.inputs
+        is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
+        is_needed = self._is_strict or self._is_routed or (reads_source and not is_checked)
+        if self._partitions == 1 or not is_needed:
+            return None
+        watch = PartitionerWatch(self._partitions, self._known_partitioners())
+        return self._context.environment.partitioners.setdefault(self._step, watch)
 
     def _known_partitioners(self) -> list[KeyHashes]:
         if self._follows_repartition:
