@@ -145,7 +145,8 @@ class FixedWindows(WindowOperator):
         self._last_omitted = NO_TIME
         """After a reset to a time, the end of the last window that is too incomplete to correct."""
         if self._earliest_start and self.window.lateness_ms:
-            self._last_omitted = self.window.end_of(self._earliest_start - 1)
+            first = min(self._earliest_start, self._rebuilt.first_start if self._rebuilt else END_OF_TIME)
+            self._last_omitted = self.window.end_of(first - 1) if first > 0 else NO_TIME
 
     def resume(self) -> None:
         parts = []
