@@ -69,7 +69,9 @@ def test_a_bounded_run_must_say_whether_to_finish_and_the_next_keeps_what_that_m
     assert (counts, too_late(cluster, topic)) == ([2, 1], [3, 4])
 
 
-def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_older_records(cluster, topic):
+def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_older_records(cluster):
+    # An empty partition could hold the records' time back, so that the older window would be rebuilt too.
+    topic = cluster.topic(partitions=1, settings={"retention_ms": -1})
     app = App(topic)
     app.stream(topic, key=str).window(tumbling("10ms")).count().to_rows(f"{topic}-out", key="shop")
 
