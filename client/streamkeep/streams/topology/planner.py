@@ -65,6 +65,10 @@ def plan(
     return planner.graph
 
 
+def _ignores_time_unasked(step: Step) -> bool:
+    return step.operator is GlobalLookup and not (step.config[0].is_latest or step.is_inherited)
+
+
 def _marked(steps: list[Step], inherited: Container[str]) -> list[Step]:
     """Return copies of the declared steps, with `is_inherited` and the defaults that depend on it."""
     marked: dict[Step, Step] = {}
@@ -117,7 +121,7 @@ class _Planner:
         elif step.role in STATEFUL:
             names = [step.name] if len(inputs) == 1 else [f"{step.name}.left", f"{step.name}.right"]
             inputs = tuple(self._keyed(step, each, name) for each, name in zip(inputs, names, strict=True))
-        elif step.operator is GlobalLookup and not (config[0].is_latest or step.is_inherited):
+        elif _ignores_time_unasked(step):
             problem = f"table '{step.topic}' has everywhere=True, so it lacks the rows of a record's own time"
             advice = "Pass latest=True to join with the current rows, or remove everywhere=True."
             self.graph.refusals.append(Refusal(problem, advice, step.declared_at))
