@@ -16,6 +16,7 @@ import duckdb
 import psycopg
 
 from streamkeep.blocking import Producer
+from streamkeep.connect import Refused
 from streamkeep.connect.testing import delete, run_once
 from streamkeep.errors import StreamkeepError, UnknownTopicError
 from streamkeep.streams import TopologyError
@@ -199,7 +200,7 @@ class Batch:
         config = {"url": self._url}
         try:
             self._run_sink("first-webhook", "http", config, [case])
-        except StreamkeepError as error:
+        except Refused as error:
             if "envelope" not in str(error) or self._received:
                 raise
             return config | {"envelope": True}
@@ -210,12 +211,12 @@ class Batch:
         try:
             if cases:
                 self._run_sink(connector, connector, config, cases)
-        except StreamkeepError:
+        except Exception:
             failures = 0
             for case in cases:
                 try:
                     self._run_sink(f"{connector}-{case.seed}", connector, config, [case])
-                except StreamkeepError as error:
+                except Exception as error:
                     case.fail(f"the {connector} sink failed: {error}")
                     failures += 1
             if not failures:

@@ -34,7 +34,6 @@ RECOUNTED = r"more than once|twice|grace|allowed_lateness"
 NOT_COMPACTED = r"not compacted"
 WINDOWS_ERASED = r"erase"
 MISPLACED = r"partitioner"
-CAPTURED_AS_EVENTS = r"op=r|group_by"
 
 
 class Program(NamedTuple):
@@ -241,7 +240,6 @@ class _Drawing:
         if chance < 0.8 or self._inputs.is_live:
             return self._filtered(self._sales())
         self._used.append("payments")
-        self._grounds.append(CAPTURED_AS_EVENTS)
         topic = self._inputs.topic("payments")
         self._lines.append(f'payments = app.stream("{topic}", key=int, value=dict, time={_field("at")})')
         return Relation("payments", f"table {self._inputs.table('payments')}", ("id", *FIELDS))
