@@ -3,6 +3,7 @@
 See `make trial NAME=streams-defaults`. A single seed also prints its program and its query.
 """
 
+import gc
 import logging
 import sys
 import textwrap
@@ -37,6 +38,7 @@ def report(case):
 
 def main(first, count):
     warnings, cases, started_s = WarningCodes(), [], time.perf_counter()
+    gc.set_threshold(50_000)  # The servers are in this process, so there are many objects to look at.
     if count > 1:
         logging.getLogger().addHandler(warnings)
     with PostgresServer(max_slot_wal_keep_size="1GB") as server:

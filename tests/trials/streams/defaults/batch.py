@@ -40,6 +40,7 @@ class Case:
         self.program = draw(seed, self.inputs)
         # A request for each record is slow, so only some of the tables of rows go to the webhook.
         self.has_webhook = self.program.form == "keyed" or (self.program.form == "rows" and seed % 3 == 0)
+        self.scheduled_rounds = () if self.inputs.is_live else (0, 2) if seed % 2 else (0, 1, 2)
         self.verdict, self.reasons, self.rows = "equal", [], 0
         self.file = self.live_app = self.live_run = None
 
@@ -83,8 +84,8 @@ class Batch:
             stack.callback(lambda: asyncio.run(delete(self._cluster.bootstrap, self._source)))
 
     def run(self):
-        """Scheduled programs run and are judged after each round. Live ones run from the first round until
-        the last has been sent, and a bounded run then takes the rest.
+        """Scheduled programs are judged after each of their runs. Live ones run from the first round until the
+        last has been sent, and a bounded run then takes the rest.
         """
         silent_since_s = 0
         for number in range(ROUNDS):
@@ -95,11 +96,11 @@ class Batch:
             if number == 0:
                 self._start_live_runs()
             silent_since_s = time.perf_counter()
-            self._run_to_end([each for each in self._remaining() if not each.inputs.is_live])
+            self._run_to_end([each for each in self._remaining() if number in each.scheduled_rounds])
             if is_last:
                 self._stop_live_runs()
                 self._run_to_end([each for each in self._remaining() if each.inputs.is_live])
-            due = [each for each in self._remaining() if is_last or not each.inputs.is_live]
+            due = [each for each in self._remaining() if is_last or number in each.scheduled_rounds]
             self._deliver(due)
             for case in due:
                 self._compare(case, number)

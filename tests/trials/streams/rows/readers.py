@@ -1,10 +1,13 @@
 """Receives results, and lets PostgreSQL compare them with its own."""
 
 import json
+import re
 import threading
 from collections import defaultdict
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+NEGATIVE_DURATION = r'"-(P[\d.DTHMS]+)"'
 
 
 @contextmanager
@@ -51,7 +54,7 @@ def difference(connection, result, rows=None):
     found, parameters = f"table {result.name}", None
     if rows is not None:
         found = f"select * from jsonb_populate_recordset(null::{result.name}, %(rows)s::jsonb)"
-        parameters = {"rows": json.dumps(rows)}
+        parameters = {"rows": re.sub(NEGATIVE_DURATION, _with_signed_parts, json.dumps(rows))}
     missing, extra = (
         connection.execute(
             f"select to_json(it)::text from (({left}) except all ({right})) it order by 1", parameters
@@ -59,6 +62,11 @@ def difference(connection, result, rows=None):
         for left, right in ((result.query, found), (found, result.query))
     )
     return f"lacks {_some(missing)}, and wrongly has {_some(extra)}" if missing or extra else ""
+
+
+def _with_signed_parts(duration):
+    """PostgreSQL reads ISO 8601's -P1DT5S only as P-1DT-5S."""
+    return '"' + re.sub(r"[\d.]+", r"-\g<0>", duration[1]) + '"'
 
 
 def _some(rows):
