@@ -154,7 +154,7 @@ def test_topics_with_different_forms_are_joined_until_a_key_is_in_another_partit
     tables.send("right", [first], as_rows=False, partition=0)
     assert tables.run(by_key) == {tables.key_of(first): [first, first]}
     tables.send("left", NUMBERS, partition=0)
-    with pytest.raises(TopologyError, match="would miss rows"):
+    with pytest.raises(TopologyError, match=r"test_streams_joined_rows\.py:\d+: .* would miss rows"):
         tables.run(by_key)
 
 

@@ -14,7 +14,7 @@ from streamkeep.streams.engine.partitioners import PartitionerWatch
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
 from streamkeep.streams.engine.step import QUERIED, READING, STATEFUL, Role, Step, underlying_table
-from streamkeep.streams.errors import StateError, TopologyError
+from streamkeep.streams.errors import Refusal, StateError, TopologyError
 from streamkeep.streams.placement import ROW_HASHES
 from streamkeep_common.partitioning import KeyHashes
 
@@ -174,9 +174,10 @@ class Placement:
                 f"rows meanwhile, it stops again and needs `streamctl streams reset {self._app}`. "
                 f"For any other producer: {advice}"
             )
-        return TopologyError(
-            f"{self._describe(key, expected, side)}, so the join would miss rows", advice=advice
-        )
+        return self._refusal(f"{self._describe(key, expected, side)}, so the join would miss rows", advice)
+
+    def _refusal(self, problem: str, advice: str) -> TopologyError:
+        return TopologyError(Refusal(problem, advice, self._step.declared_at).located, advice=advice)
 
     def _conflict_error(self, evidence: str) -> TopologyError:
         topics = [repr(each.topic) for side in self._readers for each in side if each.role is Role.SOURCE]
@@ -188,10 +189,10 @@ class Placement:
             )
         elif self._step.is_inherited:
             remedy = f"A reset alone repairs a count or agg. For any other step: {remedy}"
-        return TopologyError(
+        return self._refusal(
             f"step '{self._step.name}' would keep equal keys of {', '.join(topics)} apart: {evidence}. "
             "The producers do not use the same partitioner, or partitions were added",
-            advice=f"{remedy} Run `streamctl streams reset {self._app}` before the next start.",
+            f"{remedy} Run `streamctl streams reset {self._app}` before the next start.",
         )
 
     def open_state(self, backend: Backend) -> Backend:

@@ -84,8 +84,8 @@ class Batch:
             stack.callback(lambda: asyncio.run(delete(self._cluster.bootstrap, self._source)))
 
     def run(self):
-        """Scheduled programs are judged after each of their runs. Live ones run from the first round until the
-        last has been sent, and a bounded run then takes the rest.
+        """Scheduled programs are judged after each of their runs. Live ones run from the first round until
+        the last has been sent, and a bounded run then takes the rest.
         """
         silent_since_s = 0
         for number in range(ROUNDS):
