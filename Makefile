@@ -110,7 +110,7 @@ endif
 
 # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
 POSTGRES_TESTS := $(patsubst %,tests/connectors/postgres/test_%.py,kills rows types snapshots slots advice drift verify migrations) \
-	tests/connectors/sql/test_null_and_quoted_keys.py tests/connectors/test_best_sellers.py
+	tests/connectors/sql/test_null_and_quoted_keys.py tests/connectors/test_best_sellers.py tests/connectors/test_streams_defaults.py
 test-postgres: setup ## Run most tests of the PostgreSQL connectors; needs micromamba
 	tests/connectors/servers.sh postgresql
 	WRITE_SECONDS=7 $(BIN)/pytest -n 2 --dist worksteal -q $(POSTGRES_TESTS)

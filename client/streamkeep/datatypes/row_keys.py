@@ -16,6 +16,8 @@ TABLE_KEY_HEADER = "streamkeep.table-key"
 needs it to tell which rows the table no longer has."""
 JSON_KEY_HEADER = ("streamkeep.key-format", b"json")
 """The header which says that the quotes around a record's key are JSON's, and not part of the key."""
+NULL_KEY_HEADER = ("streamkeep.key-format", b"null")
+"""The header which says that a record's key stands for NULL, and not for the text "null"."""
 
 _MAX_HEADER_BYTES = 16 * 1_024
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.datatypes.defaults import all_with_defaults
-from streamkeep.datatypes.row_keys import JSON_KEY_HEADER
+from streamkeep.datatypes.row_keys import JSON_KEY_HEADER, NULL_KEY_HEADER
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.declared_outputs import DeclaredOutput
@@ -234,7 +234,7 @@ class Sink(Operator):
     def _write(self, topic: str, batch: Columns) -> None:
         if self.step.key.null_key or batch.keys.count(None) < len(batch):
             batch, keys = self.encode_keys(batch, required=False)
-            batch = self._with_key_format(batch, keys).with_keys(keys)
+            batch = self._with_null_marked(self._with_key_format(batch, keys)).with_keys(keys)
         if self.step.value.name not in ("str", "bytes"):
             batch = batch.with_values(all_with_defaults(batch.values))
         kinds = set(map(type, batch.values))
@@ -254,6 +254,13 @@ class Sink(Operator):
             for key, each in zip(encoded, batch.headers or [()] * len(batch), strict=True)
         ]
         return replace(batch, headers=headers)
+
+    def _with_null_marked(self, batch: Columns) -> Columns:
+        """Mark a table's key None, whose bytes a sink could take for text."""
+        if not self.step.is_table or None not in batch.keys:
+            return batch
+        pairs = zip(batch.keys, batch.headers or [()] * len(batch), strict=True)
+        return replace(batch, headers=[[*it, NULL_KEY_HEADER] if key is None else it for key, it in pairs])
 
     def write_serialized(self, topic: str, batch: Columns, partition: int | None = None) -> None:
         batch, _ = self.without_oversized(batch, list(batch.keys))

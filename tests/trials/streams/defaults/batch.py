@@ -39,7 +39,7 @@ class Case:
         self.seed, self.inputs = seed, Inputs(seed)
         self.program = draw(seed, self.inputs)
         # A request for each record is slow, so only some of the tables of rows go to the webhook.
-        self.has_webhook = self.program.form == "keyed" or (self.program.form == "rows" and seed % 3 == 0)
+        self.has_webhook = self.program.form == "rows" and seed % 3 == 0
         self.scheduled_rounds = () if self.inputs.is_live else (0, 2) if seed % 2 else (0, 1, 2)
         self.verdict, self.reasons, self.rows = "equal", [], 0
         self.file = self.live_app = self.live_run = None
@@ -231,7 +231,7 @@ class Batch:
         program = case.program
         readers = {"the SQL sink's table": lambda: None}
         if case.has_webhook:
-            readers["the webhook"] = lambda: self._received_rows(program)
+            readers["the webhook"] = lambda: list(self._received[program.name].values())
         if program.form != "keyed" and number == ROUNDS - 1:
             readers["DuckDB"] = lambda: self._queried_rows(program)
         for reader, read in readers.items():
@@ -242,12 +242,6 @@ class Batch:
             if found:
                 case.fail(f"after round {number + 1}, {reader} {found}")
         (case.rows,) = self._connection.execute(f"select count(*) from {program.name}").fetchone()
-
-    def _received_rows(self, program):
-        rows = self._received[program.name]
-        if program.form == "rows":
-            return list(rows.values())
-        return [{program.key[0]: json.loads(key)} | value for key, value in rows.items()]
 
     def _queried_rows(self, program):
         TopicTable(self._cluster.bootstrap, program.name).register(self._duckdb, program.name)

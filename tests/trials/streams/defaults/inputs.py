@@ -81,6 +81,10 @@ class Inputs:
         self._values["customer"] = [None, *range(7)]
         self._backlog, self._next_id = [], 0
 
+    @property
+    def has_labels_like_json(self):
+        return any(each and each.startswith(('"', "{")) for each in self._values["label"])
+
     def table(self, which):
         return f"{self.name}_{which}"
 

@@ -337,7 +337,9 @@ class _Drawing:
     # --- Outputs ---
 
     def _write_table(self, query, key, *, may_be_keyed=True):
-        if may_be_keyed and len(key) == 1 and self._rng.random() < 0.4:
+        # Only `to_rows` can tell a sink that a key which looks like JSON is text.
+        is_ambiguous = key == ("label",) and self._inputs.has_labels_like_json
+        if may_be_keyed and len(key) == 1 and self._rng.random() < 0.4 and not is_ambiguous:
             self._lines.append(f'results.to("{self._inputs.name}")')
             return query, key, "keyed"
         if self._rng.random() < 0.05:
