@@ -6,12 +6,11 @@ import asyncio
 from functools import cached_property
 
 from streamkeep import Client, Producer
-from streamkeep.producer.producer import close_quietly
 from streamkeep.serializers.registry.json_converter import JsonConverter
 from streamkeep_services.gateway.errors import CallError
 from streamkeep_services.gateway.formats import Formats, converter_for
 from streamkeep_services.gateway.options import TIMEOUT_S, GatewayOptions
-from streamkeep_services.gateway.relay import DueTimeWriter
+from streamkeep_services.gateway.relay import DueTimeWriter, give_up
 from streamkeep_services.web.visitors import Visitor
 
 
@@ -36,7 +35,7 @@ class Caller:
 
     async def close(self) -> None:
         """Fail the publishes that are still waiting."""
-        await close_quietly(self.producer, timeout_ms=0)  # Each of those calls reports its own failure.
+        await give_up(self.producer)
 
     @cached_property
     def _converter(self) -> JsonConverter:

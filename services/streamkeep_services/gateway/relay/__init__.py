@@ -13,6 +13,7 @@ from streamkeep_services.gateway.relay.queues import QueueRelay
 from streamkeep_services.gateway.relay.sending import (
     NewRecords,
     PartlyStoredError,
+    give_up,
     position_of,
     send_lone,
     store,
@@ -34,6 +35,7 @@ __all__ = [
     "Share",
     "Start",
     "TopicReader",
+    "give_up",
     "position_of",
     "send_lone",
     "store",

@@ -8,7 +8,7 @@ from itertools import chain, groupby
 
 from streamkeep._cluster.client import Client
 from streamkeep.producer.delivery import Deliveries, Delivery, may_be_stored, positions_of
-from streamkeep.producer.producer import Producer
+from streamkeep.producer.producer import Producer, close_quietly
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     BatchTooLargeError,
@@ -100,6 +100,11 @@ async def position_of(delivery: Delivery) -> tuple[int, int]:
             raise
         raise PartlyStoredError(error, "U") from None
     return stored.partition, stored.offset
+
+
+async def give_up(producer: Producer) -> None:
+    """Close the producer at once. The requests whose records still wait each report their own failure."""
+    await close_quietly(producer, timeout_ms=0)
 
 
 async def _check(client: Client, topic: str, records: NewRecords) -> None:
