@@ -18,7 +18,13 @@ __all__ = ["cluster", "topic"]
 
 
 def send_numbers(cluster, topic, numbers, partition=0):
-    send(cluster, topic, " ".join(map(str, numbers)), keys=[b"k"] * len(numbers), partition=partition)
+    send(
+        cluster,
+        topic,
+        " ".join(map(str, numbers)),
+        keys=[b"k%d" % partition] * len(numbers),
+        partition=partition,
+    )
 
 
 def written(cluster, topic):

@@ -216,13 +216,18 @@ class Operator:
         # The encoders of text and bytes refuse None, so the slow search is needless if nothing has failed.
         may_have_none = errors or codec.null_key or codec.name not in _FAST_ENCODERS
         if may_have_none and (codec.null_key is None or self._null_key is None) and None in batch.keys:
-            for index in (index for index, key in enumerate(batch.keys) if key is None):
-                keys[index] = self._null_key
-                if required and self._null_key is None:
-                    errors[index] = ValueError("the record has no key; give it one with key_by")
-                else:
-                    errors.pop(index, None)
+            self._replace_none(batch, keys, errors, required=required)
         return self.without_failed(batch, keys, errors)
+
+    def _replace_none(
+        self, batch: Columns, keys: list[Any], errors: dict[int, Exception], *, required: bool
+    ) -> None:
+        for index in (index for index, key in enumerate(batch.keys) if key is None):
+            keys[index] = self._null_key
+            if required and self._null_key is None:
+                errors[index] = ValueError("the record has no key; give it one with key_by")
+            else:
+                errors.pop(index, None)
 
     @cached_property
     def _null_key(self) -> bytes | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from types import GenericAlias
 from typing import Any
@@ -155,9 +155,13 @@ class CombiningSender(Sender):
         self._delayed += self.encode_rows(batch.take(sorted(whole))) if whole else ()
         watermarks = self.watermarks(batch, self.frontier.recorded)
         groups, late, partly = assign_windows(window, keys, batch.times, watermarks)
-        keep_late(self, batch, [index for index in late if index not in whole])
-        keep_late(self, batch, [index for index in partly if index not in whole], PARTLY_LATE)
-        rest = ((group, [it for it in indexes if it not in whole]) for group, indexes in groups.items())
+
+        def unsent(indexes: Iterable[int]) -> list[int]:
+            return [index for index in indexes if index not in whole]
+
+        keep_late(self, batch, unsent(late))
+        keep_late(self, batch, unsent(partly), PARTLY_LATE)
+        rest = ((group, unsent(indexes)) for group, indexes in groups.items())
         return {group: indexes for group, indexes in rest if indexes}, [*whole, *late]
 
     def receive(self, batch: Columns, _side: int) -> None:

@@ -276,8 +276,6 @@ class About(Struct):
 
 def about(layout: Layout) -> About:
     steps = layout.graph.steps
-    # An ordering buffer is the same in every release.
-    has_new_state = any(it.role in STATEFUL - {Role.ORDER} and not it.is_inherited for it in steps)
     return About(
         VERSION,
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
@@ -297,9 +295,14 @@ def about(layout: Layout) -> About:
             it.topic: list(it.config.key_names or it.key.fields) for it in steps if it.operator is RowSink
         },
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
-        needs_release=_NEW_DEFAULTS_RELEASE if has_new_state else UNSET,
+        needs_release=_NEW_DEFAULTS_RELEASE if any(map(_has_new_state, steps)) else UNSET,
         inherited=sorted(it.topic for it in steps if it.is_inherited and it.role in STATEFUL | {Role.SOURCE}),
     )
+
+
+def _has_new_state(step: Step) -> bool:
+    # An ordering buffer is the same in every release.
+    return step.role in STATEFUL - {Role.ORDER} and not step.is_inherited
 
 
 def table_sinks(graph: Graph) -> list[Step]:

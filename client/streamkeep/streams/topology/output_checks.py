@@ -37,10 +37,11 @@ def check_outputs(graph: Graph, cleanups: Mapping[str, Cleanup]) -> Iterator[Ref
     """Refuse the outputs whose topics do not keep one record for each result. `cleanups` has the topics that
     exist. The others are created to suit their outputs."""
     sinks = [each for each in graph.steps if each.role is Role.SINK and each.topic]
-    with_rows = {each.topic for each in sinks if each.is_table or each.operator is RowSink}
+    row_sinks = [each for each in sinks if each.is_table or each.operator is RowSink]
+    with_rows = {each.topic for each in row_sinks}
     for sink in sinks:
         cleanup = cleanups.get(sink.topic)
-        if sink.is_table or sink.operator is RowSink:
+        if sink in row_sinks:
             if cleanup is not None:
                 yield from (_check_table if sink.is_table else _check_window_rows)(sink, cleanup)
         elif _has_window_results(sink):
