@@ -43,6 +43,11 @@ def with_types(data: bytes | None, headers: Iterable[tuple[str, bytes | None]]) 
     return _mark(tuple([each for each in headers if each[0] in (TYPES_HEADER, HINTS_HEADER)])) + data
 
 
+def without_types(data: bytes) -> bytes:
+    """Return the value that a stored form has, as its producer wrote it."""
+    return data.partition(_END)[2] if data.startswith(_PREFIX) else data
+
+
 def encode_with_types(value: Any) -> bytes:
     """Return the stored form of an untyped value that has been decoded."""
     data = encode_json(value)

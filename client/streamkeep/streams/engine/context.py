@@ -26,6 +26,7 @@ from streamkeep.streams.losses import Loss
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements
+from streamkeep.streams.published_types import without_types
 from streamkeep.streams.times import NO_TIME
 from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
@@ -212,6 +213,7 @@ def _letter(
     """Return the key, value and headers of a dead letter, or of an excerpt if it would be too large."""
     if batch.origin is None:
         key, value = _encode_or_repr(batch.keys[index]), _encode_or_repr(batch.values[index])
+        value = value and without_types(value)  # It may be a stored row.
     else:
         (topic, partition), offsets, keys, values, decode = batch.origin
         row = batch.row(index)
@@ -227,9 +229,11 @@ def _letter(
 
 
 def _readable(data: bytes | None, decode: Callable[[bytes], Any] | None) -> bytes | None:
-    """Convert a value from the tagged form of internal topics to plain JSON, for a dead letter."""
-    if data is None or decode is None or not data.startswith(PREFIX):
+    """Convert a value from the forms of internal topics to plain JSON, for a dead letter."""
+    if data is None or decode is None:
         return data
+    if not data.startswith(PREFIX):
+        return without_types(data)
     try:
         return _encode_or_repr(decode(data))
     except ValueError:
