@@ -7,7 +7,7 @@ the row into, because a later version of the program may read it as a dict.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, get_args, get_origin
 
@@ -16,6 +16,7 @@ import msgspec
 from streamkeep.datatypes.declarations import (
     HINTS_HEADER,
     TYPES_HEADER,
+    ColumnType,
     declarations_text,
     hinted_types,
     published_types,
@@ -34,6 +35,12 @@ def is_untyped(kind: Any) -> bool:
         return all(each in (Any, object) for each in get_args(kind)[1:])
     is_optional = type(None) in get_args(kind) and get_origin(kind) not in (list, tuple)
     return kind in (dict, Any, object) or (is_optional and any(map(is_untyped, get_args(kind))))
+
+
+def field_types(headers: Sequence[tuple[str, bytes | None]]) -> dict[str, ColumnType]:
+    """Return the type that a record's headers publish or hint at for each field."""
+    published = published_types(headers)
+    return (published.members if published else {}) | hinted_types(headers)
 
 
 def with_types(data: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bytes | None:
@@ -71,8 +78,7 @@ def reading_types(decode: Callable[[bytes], Any], *, converts: bool) -> Callable
 
 @lru_cache(maxsize=256)
 def _mark(headers: tuple[tuple[str, bytes | None], ...]) -> bytes:
-    published = published_types(headers)
-    types = needing_conversion((published.members if published else {}) | hinted_types(headers))
+    types = needing_conversion(field_types(headers))
     return _PREFIX + declarations_text(types).encode() + _END if types else b""
 
 

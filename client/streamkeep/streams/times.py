@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import TypeAlias
 
 from streamkeep._program.user_values import whole_number
+from streamkeep.datatypes.times import EPOCH, MILLISECOND
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.settings.durations import UNITS_MS, parse_duration_ms
 from streamkeep_common.settings.moments import parse_moment
@@ -28,15 +29,13 @@ LIKELY_SECONDS = range(10**9, 10**10)
 
 _NAME_UNITS = ("d", "h", "m", "s", "ms")
 """Without weeks: stored state is found by step names, and those say 7d."""
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MILLISECOND = timedelta(milliseconds=1)
 
 
 @lru_cache(maxsize=256)
 def duration_ms(given: Duration, what: str, *, minimum: int = 0) -> int:
     """Convert a duration to milliseconds. Raises ValueError, naming the argument `what`, if it is invalid or
     below `minimum`."""
-    text = f"{given // _MILLISECOND}ms" if isinstance(given, timedelta) else str(given)
+    text = f"{given // MILLISECOND}ms" if isinstance(given, timedelta) else str(given)
     length_ms = parse_duration_ms(text)
     if length_ms is None or not minimum <= length_ms <= MAX_TIMESTAMP_MS:
         raise ValueError(
@@ -61,7 +60,7 @@ def instant_ms(given: object) -> int:
     if type(given) is date:
         given = datetime(given.year, given.month, given.day, tzinfo=UTC)
     if isinstance(given, datetime):
-        given = ((given if given.tzinfo else given.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
+        given = ((given if given.tzinfo else given.replace(tzinfo=UTC)) - EPOCH) // MILLISECOND
     if not isinstance(given, int) and (number := whole_number(given)) is not None:
         given = number
     if not isinstance(given, int):

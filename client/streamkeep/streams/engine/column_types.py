@@ -10,20 +10,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from streamkeep.datatypes.declarations import (
-    HINTS_HEADER,
-    TYPES_HEADER,
-    ColumnType,
-    hinted_types,
-    published_types,
-    types_header,
-)
+from streamkeep.datatypes.declarations import HINTS_HEADER, TYPES_HEADER, ColumnType, types_header
 from streamkeep.datatypes.row_keys import KEY_HEADER, TABLE_KEY_HEADER
 from streamkeep.streams.engine.columns import Columns, Headers, TypedFields
 from streamkeep.streams.exact import identical
+from streamkeep.streams.published_types import field_types
 
 _MISSING = object()
-_ABOUT_THE_VALUE = (TYPES_HEADER, HINTS_HEADER, KEY_HEADER, TABLE_KEY_HEADER)
+ABOUT_THE_VALUE = (TYPES_HEADER, HINTS_HEADER, KEY_HEADER, TABLE_KEY_HEADER)
 _SHOWN_BY_JSON = {("integer", int), ("boolean", bool)}
 """Readers infer these types from the values, so they need no header."""
 
@@ -44,20 +38,18 @@ def with_kept_types(batch: Columns) -> Columns:
 
 
 def _typed_fields(headers: Headers, value: Any) -> TypedFields:
-    published = published_types(headers)
-    types = (published.members if published else {}) | hinted_types(headers)
     return [
         (name, column_type, field)
-        for name, column_type in types.items()
+        for name, column_type in field_types(headers).items()
         if (field := _field(value, name)) is not _MISSING
         and (column_type.kind, type(field)) not in _SHOWN_BY_JSON
     ]
 
 
 def _headers(headers: Headers, typed: TypedFields, value: Any) -> Headers:
-    others = [each for each in headers if each[0] not in _ABOUT_THE_VALUE]
+    others = [each for each in headers if each[0] not in ABOUT_THE_VALUE]
     kept = [(name, column_type) for name, column_type, was in typed if _is_same(was, _field(value, name))]
-    return [*others, _header(*kept)] if kept else others
+    return [*others, cached_header(HINTS_HEADER, *kept)] if kept else others
 
 
 def _field(value: Any, name: str) -> Any:
@@ -77,5 +69,5 @@ def _is_same(was: Any, now: Any) -> bool:
 
 
 @lru_cache(maxsize=64)
-def _header(*types: tuple[str, ColumnType]) -> tuple[str, bytes]:
-    return types_header(dict(types), HINTS_HEADER)
+def cached_header(name: str, *types: tuple[str, ColumnType]) -> tuple[str, bytes]:
+    return types_header(dict(types), name)

@@ -90,10 +90,10 @@ class Environment:
     partitioners: dict[Step, PartitionerWatch] = field(default_factory=dict)
     warned_ms: dict[tuple[str, str], int] = field(default_factory=dict)
 
-    def may_warn(self, problem: str, place: str, *, once: bool = False) -> bool:
+    def may_warn(self, problem: str, place: str) -> bool:
         """Return whether it is time to warn of a problem in a step or topic. The caller then logs it."""
         now_ms, last_ms = self.now_ms(), self.warned_ms.get((problem, place))
-        if last_ms is not None and (once or abs(now_ms - last_ms) < _WARNING_INTERVAL_MS):
+        if last_ms is not None and abs(now_ms - last_ms) < _WARNING_INTERVAL_MS:
             return False
         self.warned_ms[problem, place] = now_ms
         return True

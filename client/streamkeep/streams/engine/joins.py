@@ -37,7 +37,7 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
-_COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
+COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
 """The headers with which the PostgreSQL source says how a row has come about."""
 
 
@@ -221,9 +221,9 @@ class TableLookup(StatefulOperator):
             return time
         newest = self.history.find(key, END_OF_TIME)
         if self._is_joined:  # The tables are copied one after the other, so a first result may lack one.
-            return NO_TIME if _COPIED in headers and (newest is None or newest[0] == NO_TIME) else time
+            return NO_TIME if COPIED in headers and (newest is None or newest[0] == NO_TIME) else time
         # An update comes first if it has overtaken the copy, or if compaction has removed the copied row.
-        return NO_TIME if newest is None and (_COPIED in headers or _UPDATED in headers) else time
+        return NO_TIME if newest is None and (COPIED in headers or _UPDATED in headers) else time
 
 
 def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[Any]) -> None:

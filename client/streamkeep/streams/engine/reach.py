@@ -6,8 +6,9 @@ Such a result is no event: its row has passed before, so a step that adds record
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterator
+from itertools import takewhile
 
-from streamkeep.streams.engine.step import ACCUMULATING, Role, Step
+from streamkeep.streams.engine.step import ACCUMULATING, Role, Step, underlying_table
 
 
 def has_foreign_key_join(table: Step) -> bool:
@@ -63,6 +64,16 @@ def feeding_topics(step: Step, unless_through: Container[str] = ()) -> set[str]:
         return set()
     inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
     return set().union(*(feeding_topics(each, unless_through) for each in inputs))
+
+
+def paths_to_sinks(table: Step, steps: Collection[Step]) -> list[list[Step]]:
+    """Return the steps between a stored table and each of its output topics, beginning with the sink."""
+    sinks = (each for each in steps if each.role is Role.SINK and each.is_table)
+    return [
+        list(takewhile(lambda step: step is not table, sink.upstream()))
+        for sink in sinks
+        if underlying_table(sink.inputs[0]) is table
+    ]
 
 
 def _until_accumulated(step: Step, steps: Collection[Step], seen: set[Step]) -> Iterator[Step]:

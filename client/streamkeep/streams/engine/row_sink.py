@@ -7,24 +7,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from streamkeep.datatypes.declarations import (
-    HINTS_HEADER,
-    TYPES_HEADER,
-    ColumnType,
-    hinted_types,
-    published_types,
-    types_header,
-)
+from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.datatypes.defaults import all_with_defaults
-from streamkeep.datatypes.row_keys import KEY_HEADER, TABLE_KEY_HEADER, key_header
+from streamkeep.datatypes.row_keys import TABLE_KEY_HEADER, key_header
+from streamkeep.streams.engine.column_types import ABOUT_THE_VALUE, cached_header
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.stateless import Sink
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.placement import hashed_bytes
+from streamkeep.streams.published_types import field_types
 from streamkeep.streams.rows import FlatRow, column_types
 from streamkeep_common.partitioning import positive_murmur2
-
-_OWN_HEADERS = (TYPES_HEADER, HINTS_HEADER, KEY_HEADER, TABLE_KEY_HEADER)
 
 
 class RowSink(Sink):
@@ -54,22 +47,15 @@ class RowSink(Sink):
         return row
 
     def _headers(self, row: FlatRow, table_key: bytes, earlier: Headers) -> Headers:
-        headers = [each for each in earlier if each[0] not in _OWN_HEADERS]
+        headers = [each for each in earlier if each[0] not in ABOUT_THE_VALUE]
         headers.append(_key_header(row.key_columns))
         if row.value is None:
             return headers
-        published = published_types(earlier)
-        inherited = (published.members if published else {}) | hinted_types(earlier)
-        if types := column_types(row.fields, inherited):
-            headers.append(_types_header(*types.items()))
+        if types := column_types(row.fields, field_types(earlier)):
+            headers.append(cached_header(TYPES_HEADER, *types.items()))
         if self.step.is_table and table_key != row.key:
             headers.append((TABLE_KEY_HEADER, table_key))
         return headers
 
 
 _key_header = lru_cache(maxsize=64)(key_header)
-
-
-@lru_cache(maxsize=64)
-def _types_header(*types: tuple[str, ColumnType]) -> tuple[str, bytes]:
-    return types_header(dict(types))

@@ -41,10 +41,8 @@ class SourceTable(StatefulOperator):
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
-        values: Sequence[bytes | None] | None = self.raw_values(batch, 0)
-        if values is None:
-            encoded, keys = self.encode_records(batch)
-            values = encoded.values
+        values = self.raw_values(batch, 0)
+        assert values is not None, "a table reads its topic directly"
         self.store.put_all(keys, values)
         self.emit(batch)
 

@@ -305,12 +305,9 @@ def keep_formats(graph: Graph, recorded: About) -> None:
 
 
 async def _added_topics(client: Client, graph: Graph, stored: About) -> dict[str, str]:
-    added = {}
     internal = (it.topic for it in graph.steps if it.role in STATEFUL | {Role.RECEIVE})
-    for name in (it for it in internal if it not in stored.internal):
-        topic = await client.metadata.topic(name, timeout_s=client.request_timeout_s)
-        added[name] = state_marks.identity(topic.origin_id)
-    return added
+    origins = await origin_ids(client, (it for it in internal if it not in stored.internal))
+    return {topic: state_marks.identity(origin) for topic, origin in origins.items()}
 
 
 async def _letter_bytes(admin: ClusterAdmin, options: Options, existing: Container[str]) -> int:

@@ -129,11 +129,10 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
         layout = Layout(graph, {topic: count for topic, count in existing.items() if topic in named})
         current = about(layout)
         current.dead_letters, current.code = options.dead_letter_topic, program_digest(graph)
+        plan = Plan(layout, stored, current, named, existing)
         if stored is None:
             await _check_never_ran(admin, registry, graph)
-            plan = Plan(layout, stored, current, named, existing)
         else:
-            plan = Plan(layout, stored, current, named, existing)
             refusals.extend(check_forms(graph, await _reformed_outputs(client, plan, stored)))
             plan = await _succeeding(client, plan, stored)
         plan = replace(plan, gaps=await _input_gaps(client, plan))

@@ -118,7 +118,7 @@ async def _read_notes(client: Client, topic: str, prefix: bytes) -> dict[str, No
 
 async def keep_results(client: Client, app: str, topic: str, note: Note) -> None:
     """Remember that the noted rows are the application's, although its state no longer has them."""
-    await _send(client, about_topic(app), _KEPT + topic.encode(), msgspec.json.encode(note))
+    await send_record(client, about_topic(app), _KEPT + topic.encode(), msgspec.json.encode(note))
 
 
 async def topic_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
@@ -193,7 +193,7 @@ async def note_results(client: Client, app: str, about: About, steps: Collection
             )
             # An earlier reset's note would still delete them.
             if await topic_ids(client, [notes_topic(app)]):
-                await _send(client, notes_topic(app), topic.encode(), None)
+                await send_record(client, notes_topic(app), topic.encode(), None)
 
 
 async def _presumed_outputs(client: Client, about: About) -> dict[str, TableOutput]:
@@ -248,13 +248,13 @@ def _result_test(changelog: InternalTopic) -> Callable[[bytes], bool]:
 async def _new_note(
     client: Client, app: str, topic: str, changelogs: Mapping[str, InternalTopic], dropped: Iterable[str]
 ) -> Note:
-    foreign, ends = await _live_keys(client, topic, output := LiveKeys())
+    foreign, ends = await live_keys(client, topic, output := LiveKeys())
     for each in await topic_ids(client, changelogs):
-        own, _ = await _live_keys(client, each, LiveKeys(is_row=_result_test(changelogs[each])))
+        own, _ = await live_keys(client, each, LiveKeys(is_row=_result_test(changelogs[each])))
         foreign -= own | {key for key, row in output.rows.items() if row.table_key in own}
     for notes in (await read_notes(client, app), await _read_notes(client, about_topic(app), _KEPT)):
         if foreign and topic in notes:
-            foreign -= (await _live_keys(client, topic, LiveKeys(notes[topic])))[0]
+            foreign -= (await live_keys(client, topic, LiveKeys(notes[topic])))[0]
     if foreign:
         warn(
             _logger,
@@ -268,7 +268,7 @@ async def _new_note(
     return Note(view.topic_id, ends, foreign, list((await topic_ids(client, dropped)).values()))
 
 
-async def _live_keys(client: Client, topic: str, keys: LiveKeys) -> tuple[set[bytes], dict[int, int]]:
+async def live_keys(client: Client, topic: str, keys: LiveKeys) -> tuple[set[bytes], dict[int, int]]:
     async with Loader(client, keys.apply) as loader:
         ends = await keys.load(loader, topic)
     return set(keys.partitions), {each.partition: end for each, end in ends.items()}
@@ -281,9 +281,9 @@ async def _write(client: Client, app: str, topic: str, note: Note) -> None:
         await ClusterAdmin(client).create_topic(
             notes_topic(app), partitions=1, settings={"cleanup_policy": "compact"}
         )
-    await _send(client, notes_topic(app), topic.encode(), data)
+    await send_record(client, notes_topic(app), topic.encode(), data)
 
 
-async def _send(client: Client, topic: str, key: bytes, data: bytes | None) -> None:
+async def send_record(client: Client, topic: str, key: bytes, data: bytes | None) -> None:
     async with Producer(client) as producer:
         await (await producer.send(topic, data, key=key))

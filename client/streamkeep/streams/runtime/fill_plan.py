@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, takewhile
+from itertools import chain
 
 import msgspec
 from google.protobuf.message import Message
@@ -13,8 +13,9 @@ from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.fill_work import Code, Committed, FillPlan, short_name
 from streamkeep.streams.engine.grouping.ranking import Ranking
 from streamkeep.streams.engine.grouping.rows import GroupRows
+from streamkeep.streams.engine.reach import paths_to_sinks
 from streamkeep.streams.engine.stateless import MapRows
-from streamkeep.streams.engine.step import TABLES, Role, Step, underlying_table
+from streamkeep.streams.engine.step import TABLES, Role, Step
 from streamkeep.streams.json_types import is_model
 from streamkeep.streams.shapes import classes_in, fields_of
 from streamkeep.streams.topology.about import About
@@ -27,7 +28,7 @@ def plan_filling(graph: Graph, about: About) -> FillPlan:
         for step in graph.steps
         if step.role in (Role.LOOKUP, Role.TABLE_JOIN, Role.FOREIGN_KEY) or step.operator is GroupRows
     }
-    paths = {step: _paths_to_sinks(step, graph) for step in graph.steps if step.role in TABLES}
+    paths = {step: paths_to_sinks(step, graph.steps) for step in graph.steps if step.role in TABLES}
     return FillPlan(
         about.added,
         {topic for topic, each in about.internal.items() if each.has_computed_rows},
@@ -94,16 +95,6 @@ def _beginnings(steps: Sequence[Step], about: About) -> list[object]:
     """Return what changes each time one of these steps starts empty, apart from the first start."""
     revisions = (about.internal[it.topic].revision for it in steps if it.topic in about.internal)
     return [*(about.added[it.topic] for it in steps if it.topic in about.added), *filter(None, revisions)]
-
-
-def _paths_to_sinks(table: Step, graph: Graph) -> list[list[Step]]:
-    """Return the steps between a stored table and each of its output topics, beginning with the sink."""
-    sinks = (each for each in graph.steps if each.role is Role.SINK and each.is_table)
-    return [
-        list(takewhile(lambda step: step is not table, sink.upstream()))
-        for sink in sinks
-        if underlying_table(sink.inputs[0]) is table
-    ]
 
 
 def _output_parts(path: list[Step], about: About) -> Iterator[object]:

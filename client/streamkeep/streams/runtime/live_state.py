@@ -6,12 +6,13 @@ import os
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, TypeVar
 
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.errors import NotOwnerError, NotReadyError, TopologyError
+from streamkeep.streams.runtime.directory import Directory
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.topic_partition import TopicPartition
 
@@ -22,17 +23,6 @@ _WITHOUT_ADDRESS = (
     "Give each process App(address=...) and ask the one that table.owner(key) names, or write the table to a "
     "topic and read that with a View."
 )
-
-
-class Owners(Protocol):
-    """Knows the partition counts of an application's topics, and asks the cluster where its tasks run."""
-
-    @property
-    def topic_partitions(self) -> Mapping[str, int]: ...
-
-    def hash_of(self, topic: str, key: bytes) -> int: ...
-
-    def find(self, changelogs: Sequence[TopicPartition], timeout_s: float) -> list[str]: ...
 
 
 class Published(NamedTuple):
@@ -61,7 +51,7 @@ class LiveState(Queries):
         self.lock = threading.Condition()
         """Held while committed state or the set of tasks changes."""
         self.global_tables: Mapping[str, Backend] = {}
-        self.directory: Owners | None = None
+        self.directory: Directory | None = None
         self.misplaced_keys: MisplacedKeys | None = None
         self._app = app
         self._address = address
@@ -160,7 +150,7 @@ class LiveState(Queries):
         found = dict(zip(elsewhere, directory.find(elsewhere, QUERY_TIMEOUT_S), strict=True))
         return [found.get(TopicPartition(topic, each), self._address) for each in partitions]
 
-    def _started(self) -> Owners:
+    def _started(self) -> Directory:
         self._is_runner()
         with self.lock:
             self._wait_while_running(lambda: "it is starting" if self.directory is None else None)

@@ -14,9 +14,8 @@ from streamkeep._topics.compacted import load
 from streamkeep._topics.hidden_topics import ADVICE, may_be_hidden
 from streamkeep._topics.releases import check_release, needed_release
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
-from streamkeep.streams.runtime.earlier_results import note_results
+from streamkeep.streams.runtime.earlier_results import note_results, send_record
 from streamkeep.streams.runtime.open_windows import find_open_windows, find_positions, skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import VERSION, About, Reprocessing
@@ -193,5 +192,4 @@ class Registry:
                 )
 
     async def write(self, key: bytes, value: bytes | None) -> None:
-        async with Producer(self._client) as producer:
-            await (await producer.send(self.topic, value, key=key))
+        await send_record(self._client, self.topic, key, value)

@@ -150,15 +150,9 @@ class RepartitionMarks:
 
 def _marks(copies: Iterable[Copy], partition: TopicPartition) -> list[tuple[str, int]]:
     """Return what these copies say of a partition: its topic's identity, and its end."""
-    return [mark for copy in copies if (mark := _mark(copy, partition))]
+    sent = (copy.sent[partition.topic] for copy in copies if copy.sent and partition.topic in copy.sent)
+    return [(topic_id, ends.get(partition.partition, 0)) for topic_id, ends in sent]
 
 
 def _ends_in(topic_id: str, marks: Iterable[tuple[str, int]]) -> list[int]:
     return [end for marked_id, end in marks if marked_id == topic_id]
-
-
-def _mark(copy: Copy, partition: TopicPartition) -> tuple[str, int] | None:
-    if not copy.sent or partition.topic not in copy.sent:
-        return None
-    topic_id, ends = copy.sent[partition.topic]
-    return topic_id, ends.get(partition.partition, 0)

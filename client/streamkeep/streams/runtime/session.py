@@ -288,8 +288,8 @@ class Session:
         self, offsets: Mapping[TopicPartition, CommittedOffset]
     ) -> dict[TopicPartition, CommittedOffset]:
         """Leave the digests of the joins' own functions out of metadata that is too large, as with dozens of
-        joins in one task. Each start then warns that those joins keep their results. A table's aggregate
-        cannot do without them, because queries wait for them.
+        joins in one task. Those joins then keep their results, so a changed program needs consent. A table's
+        aggregate cannot do without them, because queries wait for them.
         """
         fitted, steps = dict(offsets), self.deployment.layout.graph.steps
         for each, at in offsets.items():

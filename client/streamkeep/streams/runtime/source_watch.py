@@ -18,6 +18,7 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
 from streamkeep.streams.engine.context import Environment
+from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
 from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.step import Role, Step
@@ -35,8 +36,6 @@ _logger = get_logger(__name__)
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
 
-_COPIED = ("op", b"r")
-"""The header of a row that the PostgreSQL source has read from a snapshot."""
 _COUNTING = (Role.AGGREGATE, Role.WINDOW, Role.PROCESS)
 
 
@@ -127,7 +126,7 @@ class SourceWatch:
     def _check_copies(self, batch: ConsumedBatch) -> None:
         name = batch.topic_partition
         for index, headers in batch.headers.items():
-            if _COPIED in headers:
+            if COPIED in headers:
                 snapshot = crc32(dict(headers).get("committed_ms") or b"unknown")
                 if snapshot != self._snapshots.get(name, 0 if index else snapshot):
                     self._refuse_copy(name, batch.offsets[index], snapshot)

@@ -24,6 +24,7 @@ from streamkeep.streams.runtime.earlier_results import (
     LiveKeys,
     Note,
     keep_results,
+    live_keys,
     notes_topic,
     origin_ids,
     read_notes,
@@ -167,10 +168,8 @@ class StaleResults:
                 await loader.catch_up()
 
     async def _keep(self, topic: str, note: Note, why: str) -> None:
-        stale = LiveKeys(note)
-        async with Loader(self._client, stale.apply) as loader:
-            await stale.load(loader, topic)
-        if keys := stale.partitions:
+        keys, _ = await live_keys(self._client, topic, LiveKeys(note))
+        if keys:
             await keep_results(self._client, self._app, topic, note)
             results = f"{len(keys)} result(s) from before the reset, such as key {min(keys)!r}"
             kept = describe_kept_results(self._app, topic, results, why)

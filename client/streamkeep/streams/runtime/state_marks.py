@@ -16,6 +16,7 @@ from streamkeep._cluster.client import Client
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.fill_work import short_name
 from streamkeep.streams.engine.offset_metadata import amended, own_metadata
 from streamkeep.streams.engine.task import TaskSpec
 from streamkeep.streams.errors import StateError
@@ -48,7 +49,7 @@ class StateMarks:
         for each, end in ends.items():
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)
             self._marks[each] = identity(topic.origin_id), end
-            marks = [it[_key(each)] for it in marked if _key(each) in it]
+            marks = [it[short_name(each.topic)] for it in marked if short_name(each.topic) in it]
             # An input has older marks if the program did not read it for a while, or read it in another task.
             if marks := [it for it in marks if it[0] == identity(topic.origin_id)] or marks:
                 problems.append(await self._misfit(each, max(marks), topic.mirror))
@@ -70,7 +71,7 @@ class StateMarks:
         self._marks |= {each: (self._marks[each][0], end) for each, end in written.items()}
         result = {}
         for each, at in offsets.items():
-            state = {_key(it): self._marks[it] for it in self._changelogs[each]}
+            state = {short_name(it.topic): self._marks[it] for it in self._changelogs[each]}
             result[each] = amended(at, state=state)
         return result
 
@@ -118,16 +119,12 @@ def is_own(at: CommittedOffset) -> bool:
 def has_marks(at: CommittedOffset | None, identities: Mapping[TopicPartition, str]) -> bool:
     """Return whether a task has committed this offset together with these changelogs."""
     marks = (at and (metadata := own_metadata(at)) and metadata.state) or {}
-    return all(_key(each) in marks and marks[_key(each)][0] == own for each, own in identities.items())
+    return all(marks.get(short_name(each.topic), ("", 0))[0] == own for each, own in identities.items())
 
 
 def is_unmarked(at: CommittedOffset) -> bool:
     """Return whether an earlier release has committed this offset."""
     return (metadata := own_metadata(at)) is not None and metadata.state is None
-
-
-def _key(changelog: TopicPartition) -> str:
-    return f"{crc32(changelog.topic.encode()):08x}"  # names may be long, and the metadata has only 4 KiB
 
 
 def skipped(mirror: MirrorRecord, partition: int) -> range:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from itertools import takewhile
 from typing import Any
 
 from streamkeep.streams.engine.columns import Columns, Correction, map_column
@@ -11,7 +10,7 @@ from streamkeep.streams.engine.fill_work import Copies, short_name
 from streamkeep.streams.engine.filling.rows import TableRows, chunks, keys_of, size_of
 from streamkeep.streams.engine.grouping.groups import Group
 from streamkeep.streams.engine.operator import StatefulOperator
-from streamkeep.streams.engine.step import Role, Step, underlying_table
+from streamkeep.streams.engine.reach import paths_to_sinks
 
 
 class OutputWriter:
@@ -22,7 +21,8 @@ class OutputWriter:
     def __init__(self, table: StatefulOperator, outputs: Collection[str], time: int) -> None:
         self._table = table
         self._rows = TableRows(table.step, table, Copies.OUTDATED)
-        self._reach = _paths(table, outputs)
+        paths = paths_to_sinks(table.step, table.context.operators)
+        self._reach = {step for path in paths if short_name(path[0].topic) in outputs for step in path}
         self._time = time
         self.has_failed = False
         """Whether a failure was postponed, so that a row keeps its earlier result."""
@@ -55,14 +55,3 @@ class OutputWriter:
             decoded, values, times = map(list, zip(*batch, strict=True))
             self._table.emit(Columns(decoded, values, times, reach=self._reach, correction=correction))
         self.has_failed |= self._rows.has_postponed or bool(correction.failed)
-
-
-def _paths(table: StatefulOperator, outputs: Collection[str]) -> set[Step]:
-    """Return the steps from a table to these outputs."""
-    sinks = (each for each in table.context.operators if each.role is Role.SINK and each.is_table)
-    return {
-        step
-        for sink in sinks
-        if short_name(sink.topic) in outputs and underlying_table(sink.inputs[0]) is table.step
-        for step in takewhile(lambda each: each is not table.step, sink.upstream())
-    }

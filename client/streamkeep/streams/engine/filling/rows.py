@@ -91,10 +91,10 @@ class TableRows:
             try:
                 # A filter changes no row, so a new field shows without a call.
                 if copies is Copies.UNKNOWN and (
-                    copy is None or self.are_equal(self._row(key, stored, ()), copy)
+                    copy is None or self.are_equal(self._row(key, stored, is_derived=False), copy)
                 ):
                     continue
-                if not self.are_equal(row := self._row(key, stored, self.derivations), copy):
+                if not self.are_equal(row := self._row(key, stored), copy):
                     rows[key] = row
             except Exception as error:
                 if self.fail(key, error) and copy is not None:
@@ -129,7 +129,7 @@ class TableRows:
         if data == self.table.store.peek(key):
             return rows.get(key)
         try:
-            return self._row(key, data, self.derivations)
+            return self._row(key, data)
         except Exception as error:
             self.fail(key, error)
             return None
@@ -168,12 +168,10 @@ class TableRows:
             elif stored is not None or self.table.step.role is not Role.TABLE:
                 yield key, stored
 
-    def _row(self, key: bytes, stored: bytes | None, derivations: Iterable[Step]) -> bytes | None:
+    def _row(self, key: bytes, stored: bytes | None, *, is_derived: bool = True) -> bytes | None:
         if stored is None or self.is_raw:
             return stored
-        value = self._value_of(stored)
-        for step in derivations:
-            value = derived_row(step, key, value)
+        value = self.value(key, stored) if is_derived else self._value_of(stored)
         return None if value is None else self.step.value.encode_state(value)
 
     def _value_of(self, stored: Any) -> Any:

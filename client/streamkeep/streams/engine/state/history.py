@@ -99,18 +99,17 @@ class History:
     def versions(self, key: bytes) -> list[Version]:
         return [it for number in range(self._page_of(key, END_OF_TIME) + 1) for it in self._read(key, number)]
 
-    def replace(self, key: bytes, time: int, data: bytes | None) -> bool:
-        """Change the version from exactly `time`, unless it is a deletion. Return whether it differed."""
+    def replace(self, key: bytes, time: int, data: bytes | None) -> None:
+        """Change the version from exactly `time`, unless it is a deletion."""
         found = self.find(key, time)
         if found is not None and _since(found) == NO_TIME:  # A copied row is not stored under its own time.
             time = NO_TIME
         if found is None or _since(found) != time or found[1] == data or time in self._deletions.get(key, ()):
-            return False
+            return
         self._remove(key, time, time)
         self._add(key, time, data)
         if data is None:
             self._store.put(_rejection_key(key, time), [(time, None)])
-        return True
 
     def replace_newest(self, key: bytes, data: bytes | None) -> None:
         """Change the key's newest version. If it has none, the row has always been valid."""

@@ -130,7 +130,8 @@ class FixedWindows(WindowOperator):
         """A heap of the starts of open windows."""
         self._closed: list[int] = []
         """A heap of the starts of the closed windows that are kept."""
-        self._expired = NO_TIME
+        self.expired = NO_TIME
+        """The time up to which windows have been deleted."""
         self.committed: Kept | None = None
         self._stored: dict[int, dict[bytes, None]] = {}
         """For each window's start, the keys that have an entry in the store."""
@@ -161,29 +162,24 @@ class FixedWindows(WindowOperator):
         self.resume_parts(parts)
         for start in self._stored:
             self._schedule(start)
-        self._expired = self.frontier.time - self.window.grace_ms
+        self.expired = self.frontier.time - self.window.grace_ms
         if self.window.lateness_ms and self.committed and self.committed.has_state == bool(self._stored):
-            self._expired = self.committed.expired
+            self.expired = self.committed.expired
 
     def resume_parts(self, stored_keys: list[bytes]) -> None:
         """Delete what the step has stored as a `Rollup`, because its input no longer has corrections."""
         for stored in stored_keys:
             self.store.put(stored, None)
 
-    @property
-    def expired(self) -> int:
-        """Return the time up to which windows have been deleted."""
-        return self._expired
-
     def kept(self) -> Kept:
-        return Kept(self._expired, any(self._stored.values()))
+        return Kept(self.expired, any(self._stored.values()))
 
     def _assign(
         self, batch: Columns, keys: Sequence[bytes]
     ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
         """Return the records' indexes by window start and key, and the indexes of the late records."""
-        watermarks = self.watermarks(batch, self._expired + self.window.accepts_ms)
-        if self._expired < self._last_omitted:
+        watermarks = self.watermarks(batch, self.expired + self.window.accepts_ms)
+        if self.expired < self._last_omitted:
             limit, lateness_ms = self._last_omitted + self.window.grace_ms, self.window.lateness_ms
             watermarks = [max(each, min(each, limit) + lateness_ms) for each in watermarks]
         groups, late, partly_late = assign_windows(self.window, keys, batch.times, watermarks)
@@ -205,7 +201,7 @@ class FixedWindows(WindowOperator):
         merge = self.reducer.merge
         updated = []
         for start, key, records, time, partial in self.canonical_partials(partials):
-            if self.window.end_of(start) <= self._expired:
+            if self.window.end_of(start) <= self.expired:
                 rest = Columns([self.step.key.decode(key)], [self.reducer.result(partial)], [time])
                 self.context.environment.metrics.late += records - 1
                 keep_late(self, rest, [0], f"{LATE}, as the aggregate of {records} record(s)")
@@ -220,16 +216,16 @@ class FixedWindows(WindowOperator):
 
     def on_time(self, time: int) -> None:
         window, recorded = self.window, self.frontier.recorded
-        self._expired = max(self._expired, (recorded if window.lateness_ms else time) - window.accepts_ms)
-        self._expired = max(self._expired, min(self._last_omitted, recorded - window.grace_ms))
-        self._close(time - window.grace_ms, self._expired)
+        self.expired = max(self.expired, (recorded if window.lateness_ms else time) - window.accepts_ms)
+        self.expired = max(self.expired, min(self._last_omitted, recorded - window.grace_ms))
+        self._close(time - window.grace_ms, self.expired)
         while self._closed and self._must_expire(end := window.end_of(self._closed[0])):
-            self._expired = max(self._expired, end)
+            self.expired = max(self.expired, end)
             self._delete(heappop(self._closed))
 
     def _must_expire(self, end: int) -> bool:
         """Return whether the oldest closed window, which has this end, can no longer be kept."""
-        if end <= self._expired:
+        if end <= self.expired:
             return True
         if self._size_bytes <= self._budget_bytes or end + self.window.grace_ms > self.frontier.recorded:
             return False
