@@ -106,7 +106,7 @@ class HttpSink(Settings, Sink):
         assert partition is not None
         for index, record in enumerate(self._as_sent(records)):
             if record.value is not None:
-                key = idempotency_key(name, partition, record, index, is_envelope=self.envelope)
+                key = idempotency_key(name, partition, record, index, is_envelope=bool(self.envelope))
                 response = await self._post(record.value, {"Idempotency-Key": key})
                 await self._watch_refusals(response, record)
                 self._raise_unless_accepted(response, record)
