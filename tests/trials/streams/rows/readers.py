@@ -54,7 +54,7 @@ def difference(connection, result, rows=None):
     found, parameters = f"table {result.name}", None
     if rows is not None:
         found = f"select * from jsonb_populate_recordset(null::{result.name}, %(rows)s::jsonb)"
-        parameters = {"rows": re.sub(NEGATIVE_DURATION, _with_signed_parts, json.dumps(rows))}
+        parameters = {"rows": re.sub(NEGATIVE_DURATION, _with_signed_parts, json.dumps(rows, default=str))}
     missing, extra = (
         connection.execute(
             f"select to_json(it)::text from (({left}) except all ({right})) it order by 1", parameters
