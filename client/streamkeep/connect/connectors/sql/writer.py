@@ -420,8 +420,10 @@ class Writer:
         if rows:
             columns = _new_columns(connection, Table(name, {}, ()), rows, types)
             dialect.adapt_new_columns(name, columns, key)
+            has_null = any(NULL in key_fields(entry.key, key, settings).values() for entry in entries)
             with without_timeout(connection):
-                dialect.create(_new_table(settings.schema, name, key, columns))
+                constraint = _key_constraint(connection.dialect, key, has_null=has_null)
+                dialect.create(_new_table(settings.schema, name, key, columns, constraint))
         return bool(rows)
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
@@ -515,10 +517,23 @@ def _require(statements: Sequence[str]) -> None:
         raise Unavailable("\n  ".join([lead, *dict.fromkeys(statements)]))
 
 
-def _new_table(schema: str | None, name: str, key: Sequence[str], columns: list[sa.Column[Any]]) -> sa.Table:
+def _key_constraint(database: sa.Dialect, key: Sequence[str], *, has_null: bool) -> sa.Constraint:
+    """A primary key is better for replication and most tools, but has no room for a NULL group."""
+    if has_null and database.name == "postgresql" and (database.server_version_info or ()) >= (15,):
+        return sa.UniqueConstraint(*key, postgresql_nulls_not_distinct=True)
+    return sa.PrimaryKeyConstraint(*key)
+
+
+def _new_table(
+    schema: str | None,
+    name: str,
+    key: Sequence[str],
+    columns: list[sa.Column[Any]],
+    constraint: sa.Constraint,
+) -> sa.Table:
     if not columns or not set(key) <= {column.name for column in columns}:
         raise Rejected(f"cannot create the table {name} from a record without {', '.join(key) or 'fields'}")
-    return sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key))
+    return sa.Table(name, sa.MetaData(schema), *columns, constraint)
 
 
 def _add_columns(
