@@ -14,6 +14,8 @@ KEY_HEADER = "streamkeep.key"
 TABLE_KEY_HEADER = "streamkeep.table-key"
 """The header with the key under which Streams stores a table's row, if that is not the record's key. A reset
 needs it to tell which rows the table no longer has."""
+REPLACEABLE_HEADER = ("streamkeep.replaceable", b"true")
+"""The header of a window's row that a later record with its key may replace."""
 JSON_KEY_HEADER = ("streamkeep.key-format", b"json")
 """The header which says that the quotes around a record's key are JSON's, and not part of the key."""
 NULL_KEY_HEADER = ("streamkeep.key-format", b"null")

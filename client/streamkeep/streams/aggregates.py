@@ -18,7 +18,7 @@ from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
 from streamkeep._program.user_values import whole_number
-from streamkeep.datatypes.intervals import Interval
+from streamkeep.datatypes.intervals import Interval, as_length
 from streamkeep.streams import distinct
 from streamkeep_local.extras import install_command
 
@@ -89,15 +89,15 @@ def total(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggrega
     return Aggregate("total", of, lambda inputs, _: _sum(inputs), _add, _same, _same, value)
 
 
-def mean(of: Callable[[V], float | None] | None = None) -> Aggregate[V]:
-    """Compute the arithmetic mean of the values, or None if no record has a value."""
+def mean(of: Callable[[V], float | Decimal | timedelta | None] | None = None) -> Aggregate[V]:
+    """Compute the arithmetic mean of numbers or timedeltas, or None if no record has a value."""
     return Aggregate(
         "mean",
         of,
-        lambda inputs, _: (float(_sum(inputs)), len(inputs)),
+        lambda inputs, _: (_divisible(_sum(inputs)), len(inputs)),
         lambda one, other: (one[0] + other[0], one[1] + other[1]),
         lambda state: state and state[0] / state[1],
-        lambda _: tuple[float, int],
+        lambda _: tuple[float | timedelta, int],
     )
 
 
@@ -202,6 +202,10 @@ def _sum(values: Sequence[Any]) -> Any:
             if type(found := sum(values)) is not Decimal:
                 return found
     return reduce(_add, values, timedelta() if type(values[0]) in (timedelta, Interval) else 0)
+
+
+def _divisible(amount: Any) -> Any:
+    return as_length(amount) if type(amount) in (timedelta, Interval) else float(amount)
 
 
 def _add(one: Any, other: Any) -> Any:

@@ -27,6 +27,9 @@ END_OF_TIME = 2**62
 LIKELY_SECONDS = range(10**9, 10**10)
 """Times that lie in early 1970 as milliseconds, and after 2001 as seconds."""
 
+YEAR_10000_MS = 253_402_300_800_000
+"""No datetime is this late, but every time after 1978 is if it is in microseconds."""
+
 _NAME_UNITS = ("d", "h", "m", "s", "ms")
 """Without weeks: stored state is found by step names, and those say 7d."""
 

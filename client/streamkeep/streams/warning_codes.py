@@ -22,7 +22,7 @@ class WarningCode(StrEnum):
     """Records came [too late](streams-semantics.md#late-records) for a window or a join."""
 
     TIME_HELD_BACK = "time-held-back"
-    """A step waits for a partition that gets no records."""
+    """A step waits for a partition that gets no records, or whose records are ahead of the clock."""
 
     # --- Inputs ---
 

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.datatypes.row_keys import key_columns
+from streamkeep.datatypes.row_keys import REPLACEABLE_HEADER, key_columns
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.aggregation import AggregateTable
@@ -31,14 +31,20 @@ from streamkeep.streams.engine.messages import (
     decode_message,
 )
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.recounts import refusals_of_replaceable_rows
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows
 from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.published_types import with_types
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.rows import read_row_key
-from streamkeep.streams.times import LIKELY_SECONDS, NO_TIME, instant_ms
+from streamkeep.streams.times import LIKELY_SECONDS, NO_TIME, YEAR_10000_MS, instant_ms
+from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
 
 _MAX_CONCATENATED_RECORDS = 500
 _MAX_JOINED_ROWS = 4_000
@@ -197,6 +203,8 @@ class Source(Input):
     def _decode(self, batch: ConsumedBatch) -> Columns:
         """Decode a batch, and save its errors in `_dropped`. Each error is reported only when its record is
         processed, so that the dead letter is committed together with that record's offset."""
+        if any(REPLACEABLE_HEADER in batch.headers.get(at, ()) for at in (0, len(batch) - 1)):
+            refuse(refusals_of_replaceable_rows(self.step.topic, self.context.environment.partitions))
         self._dropped = {}
         origin = Origin(self.topic_partition, batch.offsets, batch.keys or [None] * len(batch), batch.values)
         keys = self._keys(batch, origin.keys)
@@ -255,6 +263,10 @@ class Source(Input):
                 f"time= returned {time}, which is in 1970 because times are in milliseconds; multiply "
                 "seconds by 1000, or return a datetime"
             )
+        if time >= YEAR_10000_MS:
+            raise ValueError(
+                f"time= returned {time}, but times are in milliseconds; divide microseconds by 1000"
+            )
         return time
 
     def _convert(self, function: Callable[[Any], Any], column: Sequence[Any]) -> Sequence[Any]:
@@ -276,10 +288,28 @@ class Source(Input):
         ordered = sorted(times)
         if ordered[-1] > limit:
             environment.metrics.future += len(times) - bisect_right(ordered, limit)
+            self._warn_of_future(ordered[-1] - environment.now_ms())
             times = [NO_TIME if time > limit else time for time in times]
         elif times[0] >= self.time and times == ordered:
             return None
         return list(accumulate(times, max, initial=self.time))[1:]
+
+    def _warn_of_future(self, lead_ms: int) -> None:
+        environment = self.context.environment
+        if (
+            not self.step.is_table
+            and environment.may_warn("future", self.step.topic)
+            and any(each.uses_time and self.step in each.upstream() for each in environment.partitions)
+        ):
+            warn(
+                _logger,
+                WarningCode.TIME_HELD_BACK,
+                "a record of '%s' is %d s ahead of the clock. Such records do not advance time, so their "
+                "results wait for other records. Check the producer's clock and time zone: a time without "
+                "an offset is UTC.",
+                self.step.topic,
+                lead_ms // 1_000,
+            )
 
 
 def _concatenated(first: ConsumedBatch, second: ConsumedBatch) -> ConsumedBatch:

@@ -2,15 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from streamkeep.streams.engine.map_async import MapAsync
+from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.reducers import FoldReducer
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.errors import Refusal
 
 _AGGREGATING = (Role.WINDOW, Role.AGGREGATE)
 _REPLACING = (Role.TABLE, Role.PROCESS)
 """A table keeps only the latest result, and a process may well do the same."""
+
+
+def repeats_windows(step: Step) -> bool:
+    """Return whether a step can emit several results for one window."""
+    window = step.config.window if step.role is Role.WINDOW else None
+    return window is not None and bool(window.emits_updates or window.lateness_ms)
+
+
+def refusals_of_replaceable_rows(topic: str, steps: Iterable[Step]) -> Iterator[Refusal]:
+    """Refuse the aggregates of a topic to which another application writes several rows for one window."""
+    for step in steps:
+        if step.role in _AGGREGATING and topic in feeding_topics(step, ("group_by", "records", "process")):
+            yield Refusal(
+                f"a row of a window in topic '{topic}' replaces the earlier one, and step '{step.name}' "
+                "would count both",
+                "Read the topic as app.table(topic, key=dict, value=dict), and aggregate it with group_by. "
+                "To see every version of a row, begin the stream with .records().",
+                step.declared_at,
+            )
 
 
 def rolled_up_window(step: Step) -> Step | None:

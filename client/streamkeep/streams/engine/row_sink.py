@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.datatypes.defaults import all_with_defaults
-from streamkeep.datatypes.row_keys import TABLE_KEY_HEADER, key_header
+from streamkeep.datatypes.row_keys import REPLACEABLE_HEADER, TABLE_KEY_HEADER, key_header
 from streamkeep.streams.engine.column_types import ABOUT_THE_VALUE, cached_header
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
+from streamkeep.streams.engine.recounts import repeats_windows
 from streamkeep.streams.engine.stateless import Sink
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.placement import hashed_bytes
@@ -55,6 +56,8 @@ class RowSink(Sink):
             headers.append(cached_header(TYPES_HEADER, *types.items()))
         if self.step.is_table and table_key != row.key:
             headers.append((TABLE_KEY_HEADER, table_key))
+        if not self.step.is_inherited and repeats_windows(self.step.inputs[0]):
+            headers.append(REPLACEABLE_HEADER)
         return headers
 
 

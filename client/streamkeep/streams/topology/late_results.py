@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from streamkeep.streams.engine.recounts import recounted_windows, rolled_up_window
+from streamkeep.streams.engine.recounts import recounted_windows, repeats_windows, rolled_up_window
 from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.errors import Refusal
@@ -33,7 +33,7 @@ def lateness_refusals(steps: Sequence[Step], *, lacks_finish: bool = False) -> I
                 step.declared_at,
             )
         for each in recounted_windows(step, steps):
-            if each.config.window.emits_updates or each.config.window.lateness_ms:
+            if repeats_windows(each):
                 yield Refusal(
                     f"step '{step.name}' would take each further result of a window of '{each.name}' for a "
                     "new record, and so count it more than once",

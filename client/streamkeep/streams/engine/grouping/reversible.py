@@ -96,21 +96,23 @@ class Total(Count):
         total = _sum_of(tallies)
         if "timedelta" in tallies:
             if len(tallies) > 1:
-                raise TypeError("total() cannot add the group's timedeltas to its numbers")
+                raise TypeError(f"{self.kind}() cannot add the group's timedeltas to its numbers")
             return int(total) * _MICROSECOND
         if "float" in tallies:
             return float(total)
         return int(total) if tallies.keys() <= {"int", "bool"} else total
 
     def _stored(self, value: Any) -> Any:
-        if not isinstance(value, _NUMBERS) and not (self.kind == "total" and isinstance(value, timedelta)):
+        if not isinstance(value, (*_NUMBERS, timedelta)):
             raise TypeError(f"{self.kind}() takes numbers, not a {type(value).__name__}")
         return tagged(value)
 
 
 class Mean(Total):
-    def result(self, tallies: Tallies) -> float | None:
+    def result(self, tallies: Tallies) -> Any:
         count = sum(each.count for each in tallies.values())
+        if "timedelta" in tallies:
+            return super().result(tallies) / count
         return float(_ROUNDING.divide(_sum_of(tallies), count)) if count else None
 
 
