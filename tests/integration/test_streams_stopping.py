@@ -114,11 +114,11 @@ def test_it_says_so_if_its_last_commit_fails(cluster, topic, monkeypatch, caplog
 
 
 def test_the_search_for_the_owner_of_a_key_gives_up(cluster, topic, monkeypatch):
-    app, counts = counting(topic, address="here")
-    other, _ = counting(topic, address="there")
+    app, other = App(topic, address="here"), App(topic, address="there")
+    table, _ = (each.table(topic, key=str, value=str) for each in (app, other))
     with running(cluster, app), running(cluster, other):
         until(lambda: app.metrics().tasks == other.metrics().tasks == 1)
         monkeypatch.setattr(directory, "_READ_S", 0.1)
         monkeypatch.setattr(Registry, "addresses", Outage().read)
         with pytest.raises(NotReadyError, match="could not be read"):
-            counts.owners()
+            table.owners()

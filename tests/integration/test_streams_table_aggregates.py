@@ -4,7 +4,16 @@ from functools import partial
 
 import pytest
 
-from streamkeep.streams import ProcessingError, StateError, collect, count, most, total, tumbling
+from streamkeep.streams import (
+    ProcessingError,
+    StateError,
+    TopologyError,
+    collect,
+    count,
+    most,
+    total,
+    tumbling,
+)
 from tests.integration.test_streams_deployments import cluster, shop  # noqa: F401 - fixtures
 from tests.support.streams.described import final_table
 
@@ -118,10 +127,10 @@ def test_groups_that_no_longer_fit_the_type_of_the_keys_need_a_reset(shop):
 
 
 @pytest.mark.parametrize("options", [{"emit": "updates"}, {"allowed_lateness": "1h"}])
-def test_a_start_warns_of_a_sum_over_repeated_results_even_through_a_topic(shop, options, caplog):
+def test_a_start_refuses_a_sum_over_repeated_results_even_through_a_topic(shop, options):
     def version(shop):
         shop.orders().window(tumbling("1m"), **{"grace": "0s"} | options).count().to(shop.other)
         shop.app.stream(shop.other, key=str).count()
 
-    shop.run(version)
-    assert "counts a window more than once" in caplog.text
+    with pytest.raises(TopologyError, match="count it more than once"):
+        shop.run(version)
