@@ -117,12 +117,15 @@ def test_a_table_with_added_partitions_is_not_just_told_to_reset(shop):
         shop.run(lambda it: it.table())
 
 
-def test_a_global_table_says_that_retain_for_waits_in_vain(shop, caplog):
+def test_a_global_table_refuses_a_retain_for_that_would_wait_in_vain(shop):
+    def version(it):
+        return it.orders(), it.app.table(it.topic("customers"), key=str, value=int, everywhere=True)
+
     alter(shop, "customers", retain_for=shop.name)
-    shop.run(
-        lambda it: (it.orders(), it.app.table(it.topic("customers"), key=str, value=int, everywhere=True))
-    )
-    assert "commits no offsets for a table with everywhere=True" in caplog.text
+    with pytest.raises(TopologyError, match="--set retain_for=`"):
+        shop.run(version)
+    alter(shop, "customers", retain_for="")
+    shop.run(version)
 
 
 def test_looking_for_records_below_the_log_start_logs_nothing(shop, caplog):
