@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from streamkeep.streams.codecs import STORED_BYTES, msgpack_codec, skipping_none
-from streamkeep.streams.engine.columns import Columns, Correction
+from streamkeep.streams.engine.columns import Columns, Correction, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.corrections import UNKNOWN, Recomputed, Rewrite, earlier_result, pass_on
 from streamkeep.streams.engine.operator import StatefulOperator
@@ -84,7 +84,7 @@ class TableJoin(StatefulOperator):
             batch = replace(batch, times=times, watermarks=batch.watermarks or batch.times)
         batch = batch.with_keys(list(map(self.step.key.decode, keys))).take(changed)
         if self._follows_join:
-            batch = self._without_postponed(batch.with_values(pairs), [keys[index] for index in changed])
+            batch = self._without_postponed(batch.with_values(pairs), picker(changed)(keys))
             pairs = list(batch.values)
         self.emit(self.call_for_rows(self.result, batch, pairs))
 

@@ -243,15 +243,7 @@ async def _with_progress(client: Client, plan: Plan, kept: About) -> Plan:
         plan = replace(plan, read=kept.reprocessing.topics)
     if not (is_needed or plan.needs_stop) or offsets_topic(graph.app) not in plan.existing:
         return plan
-    # An open transaction of a killed process must not delay the start, so the copies may be a little old.
-    copies = await offset_copies.OffsetCopies(client, graph.app).all(wait=False)
-    offsets = {
-        each: copy.committed
-        for spec in plan.layout.tasks
-        for each in spec.inputs
-        if (copy := copies.get(offset_copies.copy_key(each)))
-    }
-    offsets |= await state_marks.group_offsets(ClusterAdmin(client), graph.app)
+    offsets = await _last_offsets(client, plan.layout)
     committed = {each: metadata_of(at) for each, at in offsets.items()}
     if keep_groups_without_none(graph, plan.current, committed.values()):
         filling = plan_filling(graph, plan.current)
@@ -261,6 +253,19 @@ async def _with_progress(client: Client, plan: Plan, kept: About) -> Plan:
         read=read.union(plan.read),
         code_changes=describe_code_changes(plan.layout, kept, plan.current.code, filling, committed),
     )
+
+
+async def _last_offsets(client: Client, layout: Layout) -> state_marks.Offsets:
+    # An open transaction of a killed process must not delay the start, so the copies may be a little old.
+    copies = await offset_copies.OffsetCopies(client, layout.graph.app).all(wait=False)
+    offsets = {
+        each: copy.committed
+        for spec in layout.tasks
+        for each in spec.inputs
+        if (copy := copies.get(offset_copies.copy_key(each)))
+    }
+    offsets |= await state_marks.group_offsets(ClusterAdmin(client), layout.graph.app)
+    return offsets
 
 
 async def check_members(registry: Registry, clock: Clock, fits: Callable[[str], bool]) -> None:

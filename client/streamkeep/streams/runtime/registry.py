@@ -18,7 +18,7 @@ from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.runtime.earlier_results import note_results, send_record
 from streamkeep.streams.runtime.open_windows import find_open_windows, find_positions, skipped_topics
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
-from streamkeep.streams.topology.about import VERSION, About, Reprocessing
+from streamkeep.streams.topology.about import VERSION, About, Reprocessing, without_topics
 from streamkeep.streams.topology.reprocessing import stream_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
@@ -141,9 +141,8 @@ class Registry:
             about = replace(about, reset_steps=sorted({*about.reset_steps, *dropped}))
             if steps:
                 await self.delete_topics(topics)
-                kept = {topic: each for topic, each in about.internal.items() if topic not in topics}
                 replaced = {step: each for step, each in about.replaced.items() if step not in steps}
-                await self.record(replace(about, internal=kept, replaced=replaced))
+                await self.record(replace(without_topics(about, topics), replaced=replaced))
             elif since_ms is not None:
                 await self._reset_to_time(about, topics, since_ms, drops_open_windows=drops_open_windows)
             else:

@@ -37,11 +37,10 @@ def check_outputs(graph: Graph, cleanups: Mapping[str, Cleanup]) -> Iterator[Ref
     """Refuse the outputs whose topics do not keep one record for each result. `cleanups` has the topics that
     exist. The others are created to suit their outputs."""
     sinks = [each for each in graph.steps if each.role is Role.SINK and each.topic]
-    row_sinks = [each for each in sinks if each.is_table or each.operator is RowSink]
-    with_rows = {each.topic for each in row_sinks}
+    with_rows = {each.topic for each in sinks if _writes_rows(each)}
     for sink in sinks:
         cleanup = cleanups.get(sink.topic)
-        if sink in row_sinks:
+        if _writes_rows(sink):
             if cleanup is not None:
                 yield from (_check_table if sink.is_table else _check_window_rows)(sink, cleanup)
         elif _has_window_results(sink):
@@ -62,6 +61,10 @@ def check_forms(graph: Graph, reformed: Container[str]) -> Iterator[Refusal]:
                 + ("Either gets all rows." if sink.is_table else "Either gets only later results."),
                 sink.declared_at,
             )
+
+
+def _writes_rows(sink: Step) -> bool:
+    return sink.is_table or sink.operator is RowSink
 
 
 def _check_table(sink: Step, cleanup: Cleanup) -> Iterator[Refusal]:
