@@ -466,8 +466,10 @@ def test_an_interrupted_reset_to_a_time_must_be_repeated(shop, monkeypatch, call
     assert shop.read() == [("a", 1), ("a", 2), ("a", 2)]
 
 
-def test_a_new_window_step_says_that_its_corrections_are_partial(shop):
-    shop.send("orders", a=1)
+def test_a_new_window_step_corrects_no_window_that_had_closed_without_it(shop):
+    shop.send("orders", 1, a=1)
+    shop.send("orders", 10, a=1)
     shop.run(Shop.orders)
-    shop.run(lambda it: it.orders().window(tumbling("1h"), allowed_lateness="1d").count())
-    assert "corrections of earlier windows" in shop.accepted
+    shop.send("orders", 2, a=1)
+    shop.run(lambda it: it.orders().window(tumbling("10ms"), allowed_lateness="1d").count())
+    assert shop.app.metrics().late == 1

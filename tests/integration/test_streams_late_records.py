@@ -69,9 +69,7 @@ def test_a_bounded_run_must_say_whether_to_finish_and_the_next_keeps_what_that_m
     assert (counts, too_late(cluster, topic)) == ([2, 1], [3, 4])
 
 
-def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_older_records(cluster):
-    # An empty partition could hold the records' time back, so that the older window would be rebuilt too.
-    topic = cluster.topic(partitions=1, settings={"retention_ms": -1})
+def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_older_records(cluster, topic):
     app = App(topic)
     app.stream(topic, key=str).window(tumbling("10ms")).count().to_rows(f"{topic}-out", key="shop")
 
@@ -80,11 +78,14 @@ def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_
             producer.send_many(topic, [b"x"] * len(times), keys=[b"k"] * len(times), timestamps_ms=times)
         return app.run(cluster.bootstrap, until="end")
 
+    with Producer(cluster.bootstrap) as producer:  # A window stays open until every partition has passed it.
+        for partition in range(2):
+            producer.send(topic, b"x", key=b"other", timestamp_ms=10, partition=partition)
     run(1, 2, 11, 12)
     change(cluster, topic, lambda registry, about: registry.reset(about, (), since_ms=12))
     assert run(13, 3).late == 1
     rows = {each.key: json.loads(each.value)["count"] for each in cluster.records(f"{topic}-out")}
-    assert list(rows.values()) == [2, 3]
+    assert [count for key, count in sorted(rows.items()) if b"other" not in key] == [2, 3]
 
 
 @pytest.mark.parametrize("denied", [None, "create", "write"])

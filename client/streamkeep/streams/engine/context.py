@@ -76,6 +76,8 @@ class Environment:
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)
     """After a reset to a time, the start of each step's first window that has all its records."""
+    missed_until: Mapping[str, int] = field(default_factory=dict)
+    """As in `About`."""
     lead_in: LeadIn = field(default_factory=LeadIn)
     placements: Placements = field(default_factory=lambda: Placements({}))
     right_versions: Mapping[str, str] = field(default_factory=dict)

@@ -38,6 +38,11 @@ def key_offset(step: Step) -> int:
     return TIME_BYTES if is_timed else 0
 
 
+def is_placed_by_producers(step: Step) -> bool:
+    """Return whether a step answers queries, and its producers decide which of its tasks has a key."""
+    return step.role in QUERIED and any(it.role is Role.SOURCE for it in step.upstream(within_task=True))
+
+
 def check_equal_keys_have_equal_bytes(step: Step, context: Context, keys: Iterable[bytes | None]) -> None:
     """Raise StateError if two keys are equal but serialize to different bytes, because they would get
     separate state. `keys` are compared with the keys that the step has recently seen in this process.
@@ -104,8 +109,7 @@ class Placement:
         ]
         roles = {each.role for side in self._readers for each in side}
         self._is_repartitioned = Role.RECEIVE in roles
-        has_address = context.environment.options.address is not None
-        self._is_routed = has_address and step.role in QUERIED and Role.SOURCE in roles
+        self._is_routed = is_placed_by_producers(step)
         joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
         self._follows_repartition = self._is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self._follows_repartition or (joins_source and not step.is_inherited)
@@ -208,8 +212,9 @@ class Placement:
             check_equal_keys_have_equal_bytes(self._step, self._context, _record_keys(backend, offset))
         if self._watch is not None and not self._follows_repartition:
             # The keys of earlier runs may be from another producer than those to come.
-            keys = _record_keys(backend, offset)
-            self.check_records(keys if self._is_routed else islice(keys, _RESTORED_SAMPLE), side=-1)
+            is_whole = self._is_routed and self._context.environment.options.address is not None
+            keys = islice(_record_keys(backend, offset), None if is_whole else _RESTORED_SAMPLE)
+            self.check_records(keys, side=-1)
         return backend
 
     def check_references(self, codec: Codec, keys: Iterable[bytes]) -> None:

@@ -141,7 +141,8 @@ class CombiningSender(Sender):
         self, window: WindowSpec, batch: Columns, keys: list[bytes]
     ) -> tuple[dict[tuple[int, bytes], list[int]], list[int]]:
         """Return the indexes of the records to combine, by window start and key, and those of the others."""
-        closed = max(self.frontier.recorded, self._silent_until)
+        missed_until = self.context.environment.missed_until.get(self.step.name, NO_TIME)
+        closed = max(self.frontier.recorded, self._silent_until, missed_until)
         if self.context.environment.options.finish is not None and not window.lateness_ms:
             # The end of the previous run may have closed the windows that it had begun.
             closed = max(closed, self.context.resumed_time + window.size_ms + window.grace_ms)

@@ -27,6 +27,7 @@ from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeo
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.key_samples import find_key_forms
+from streamkeep.streams.runtime.open_windows import find_missed
 from streamkeep.streams.runtime.postgres_topics import wait_for_copies
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import partition_counts
@@ -241,7 +242,9 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     )
     await _create_missing(admin, layout, await _written_topics(admin, layout) | others, plan.existing)
     if plan.stored is not None:
-        current.added.update(await _added_topics(client, graph, without_topics(plan.stored, plan.renewed)))
+        kept = without_topics(plan.stored, plan.renewed)
+        current.added.update(await _added_topics(client, graph, kept))
+        current.missed_until = await find_missed(client, graph, kept, current)
         await registry.delete_topics(sorted(plan.stored.internal.keys() - current.internal.keys()))
     tables = [each.topic for each in graph.steps if each.role is Role.SOURCE and each.is_table]
     current.table_origins = await origin_ids(client, tables) | current.table_origins

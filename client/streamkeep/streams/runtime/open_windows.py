@@ -1,4 +1,4 @@
-"""Finds out which windows a stopped application has open, before a reset to a time drops its state."""
+"""Finds out which windows a stopped application has open, for a reset or a step that begins empty."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import AtTime, confirmed_ends
 from streamkeep.streams.engine.offset_metadata import metadata_of
 from streamkeep.streams.engine.state.store import split_timed_key
+from streamkeep.streams.engine.step import Role
 from streamkeep.streams.exact import PREFIX
 from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
 from streamkeep.streams.runtime.rollback import partition_counts
-from streamkeep.streams.runtime.state_marks import has_records
+from streamkeep.streams.runtime.state_marks import group_offsets, has_records
 from streamkeep.streams.times import NO_TIME
 from streamkeep.streams.topology.about import About, InternalTopic, OpenWindows, ReadPosition
+from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.reprocessing import stream_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.topics import offsets_topic
@@ -41,6 +43,25 @@ async def find_open_windows(client: Client, app: str, about: About) -> dict[str,
         now = OpenWindows(closed, await _first_stored(client, topic, windows[topic], closed))
         found[step] = now.after(found[step]) if step in found else now
     return found
+
+
+async def find_missed(client: Client, graph: Graph, stored: About, current: About) -> dict[str, int]:
+    """Return `About.missed_until`. The windows that had closed by then can no longer be made whole."""
+    windows = [it for it in graph.steps if it.role is Role.WINDOW and it.name in current.corrected]
+    kept = {it.name for it in windows if it.topic in stored.internal}
+    missed = {name: time for name, time in stored.missed_until.items() if name in kept}
+    if not (new := [it for it in windows if it.name not in kept]):
+        return missed
+    # Only the copies still say which windows a step had published before its repartition topic was reset.
+    last = {key: it.committed for key, it in (await OffsetCopies(client, graph.app).all(wait=False)).items()}
+    last |= {copy_key(it): at for it, at in (await group_offsets(ClusterAdmin(client), graph.app)).items()}
+    commits = [(key.decode().rpartition("-")[0], metadata_of(at)) for key, at in last.items()]
+    for step in new:
+        sources = [it for it in step.upstream() if it.role is Role.SOURCE]
+        topics = {it.topic for it in sources if not it.is_table} or {it.topic for it in sources}
+        if (read := max((it.time for topic, it in commits if topic in topics), default=NO_TIME)) != NO_TIME:
+            missed[step.name] = max(read, *(it.steps.get(step.name, NO_TIME) for _, it in commits))
+    return missed
 
 
 async def find_positions(client: Client, app: str, about: About) -> dict[str, dict[int, ReadPosition]]:

@@ -13,6 +13,7 @@ from streamkeep._cluster.client import Client
 from streamkeep._program.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
+from streamkeep.streams.engine.key_checks import is_placed_by_producers
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime.deletions import deleted_topics
@@ -116,7 +117,7 @@ class Run:
         deployment = self._waits.wait_for(deploy, self._client, self._graph, self._options, to_end=to_end)
         environment = self._environment(deployment)
         loads: dict[TopicCopy, _Start] = {table: table.start for table in self._tables.values()}
-        if self._options.address is not None:
+        if any(count > 1 and is_placed_by_producers(it) for it, count in environment.partitions.items()):
             misplaced = MisplacedKeys(self._client, deployment, environment.misplaced)
             self._state.misplaced_keys, loads[misplaced.about] = misplaced, misplaced.start
         for table, start in loads.items():
@@ -204,6 +205,7 @@ class Run:
             placements=deployment.placements,
             right_versions=deployment.fill_plan.right_versions,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),
+            missed_until=deployment.about.missed_until,
             lead_in=plan_lead_in(deployment.layout, deployment.about.reprocessing),
         )
 

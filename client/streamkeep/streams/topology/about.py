@@ -211,6 +211,8 @@ class About(Struct):
     """Whether keys have the defaults of dataclass fields, which earlier releases could leave out."""
     corrected: list[str] = []
     """The steps with `allowed_lateness`. An earlier release would take their closed windows for open ones."""
+    missed_until: dict[str, int] = {}
+    """For those of them that began empty, the event time that had been reached without them."""
     replaced: dict[str, Replaced] = {}
     """What each changed or added step can be rolled back to, for as long as it stores nothing."""
     reprocessing: Reprocessing | None = None

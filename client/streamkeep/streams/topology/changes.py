@@ -197,10 +197,7 @@ def _new_step(step: Step, read: Container[str]) -> Iterator[Change]:
         if step.is_table:
             yield Change(f"{name} is filled from the rows of its tables, and writes their results")
     elif step.role is not Role.ORDER and _has_missed_records(step, read):
-        text = f"{name} starts empty, so its results lack the earlier records"
-        if step.role is Role.WINDOW and step.config.window.lateness_ms:
-            text += ", as do any corrections of earlier windows"
-        yield Change(text, inexact=step)
+        yield Change(f"{name} starts empty, so its results lack the earlier records", inexact=step)
 
 
 def _additions(step: Step, old: InternalTopic, new: InternalTopic, read: Container[str]) -> Iterator[Change]:

@@ -90,8 +90,10 @@ class WindowOperator(ClosingOperator):
         )
 
     def _lead_in_headers(self, results: Sequence[Result]) -> list[Headers] | None:
-        """Mark the results that were emitted before a reset, and that only later windows need again."""
-        if self._rebuilt is None or self._earliest_start is None:
+        """Mark the results that were emitted before a reset, and that only later windows need again. A step
+        that takes corrections repeats them instead, because they may include a new record.
+        """
+        if self._rebuilt is None or self._earliest_start is None or self.window.lateness_ms:
             return None
         was_open, partition, grace_ms = self._rebuilt.was_open, self.context.partition, self.window.grace_ms
         headers: list[Headers] = [
@@ -165,6 +167,8 @@ class FixedWindows(WindowOperator):
         self.expired = self.frontier.time - self.window.grace_ms
         if self.window.lateness_ms and self.committed and self.committed.has_state == bool(self._stored):
             self.expired = self.committed.expired
+        missed_until = self.context.environment.missed_until.get(self.step.name, NO_TIME)
+        self.expired = max(self.expired, missed_until - self.window.grace_ms)
 
     def resume_parts(self, stored_keys: list[bytes]) -> None:
         """Delete what the step has stored as a `Rollup`, because its input no longer has corrections."""
@@ -201,8 +205,9 @@ class FixedWindows(WindowOperator):
         merge = self.reducer.merge
         updated = []
         for start, key, records, time, partial in self.canonical_partials(partials):
-            if self.window.end_of(start) <= self.expired:
-                rest = Columns([self.step.key.decode(key)], [self.reducer.result(partial)], [time])
+            if (end := self.window.end_of(start)) <= self.expired:
+                result = Window(start, end, self.reducer.result(partial))
+                rest = Columns([self.step.key.decode(key)], [result], [time])
                 self.context.environment.metrics.late += records - 1
                 keep_late(self, rest, [0], f"{LATE}, as the aggregate of {records} record(s)")
                 continue
