@@ -11,9 +11,9 @@ from streamkeep._topics.compacted import load
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import AtTime, confirmed_ends
-from streamkeep.streams.engine.offset_metadata import metadata_of
+from streamkeep.streams.engine.offset_metadata import OffsetMetadata, metadata_of
 from streamkeep.streams.engine.state.store import split_timed_key
-from streamkeep.streams.engine.step import Role
+from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.exact import PREFIX
 from streamkeep.streams.runtime.offset_copies import OffsetCopies, copy_key
 from streamkeep.streams.runtime.rollback import partition_counts
@@ -52,16 +52,24 @@ async def find_missed(client: Client, graph: Graph, stored: About, current: Abou
     missed = {name: time for name, time in stored.missed_until.items() if name in kept}
     if not (new := [it for it in windows if it.name not in kept]):
         return missed
+    commits = await _commits_by_topic(client, graph.app)
+    return missed | {it.name: time for it in new if (time := _time_reached(it, commits)) is not None}
+
+
+async def _commits_by_topic(client: Client, app: str) -> list[tuple[str, OffsetMetadata]]:
     # Only the copies still say which windows a step had published before its repartition topic was reset.
-    last = {key: it.committed for key, it in (await OffsetCopies(client, graph.app).all(wait=False)).items()}
-    last |= {copy_key(it): at for it, at in (await group_offsets(ClusterAdmin(client), graph.app)).items()}
-    commits = [(key.decode().rpartition("-")[0], metadata_of(at)) for key, at in last.items()]
-    for step in new:
-        sources = [it for it in step.upstream() if it.role is Role.SOURCE]
-        topics = {it.topic for it in sources if not it.is_table} or {it.topic for it in sources}
-        if (read := max((it.time for topic, it in commits if topic in topics), default=NO_TIME)) != NO_TIME:
-            missed[step.name] = max(read, *(it.steps.get(step.name, NO_TIME) for _, it in commits))
-    return missed
+    last = {key: it.committed for key, it in (await OffsetCopies(client, app).all(wait=False)).items()}
+    last |= {copy_key(it): at for it, at in (await group_offsets(ClusterAdmin(client), app)).items()}
+    return [(key.decode().rpartition("-")[0], metadata_of(at)) for key, at in last.items()]
+
+
+def _time_reached(step: Step, commits: list[tuple[str, OffsetMetadata]]) -> int | None:
+    """Return the latest time of a step or its sources, or None if those have not been read."""
+    sources = [it for it in step.upstream() if it.role is Role.SOURCE]
+    topics = {it.topic for it in sources if not it.is_table} or {it.topic for it in sources}
+    if (read := max((it.time for topic, it in commits if topic in topics), default=NO_TIME)) == NO_TIME:
+        return None
+    return max(read, *(it.steps.get(step.name, NO_TIME) for _, it in commits))
 
 
 async def find_positions(client: Client, app: str, about: About) -> dict[str, dict[int, ReadPosition]]:

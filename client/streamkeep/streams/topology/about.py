@@ -293,13 +293,16 @@ def about(layout: Layout) -> About:
         prefers_plain_values=False,
         whole_keys=True,
         table_outputs={each.topic: _table_output(each) for each in table_sinks(layout.graph)},
-        row_outputs={
-            it.topic: list(it.config.key_names or it.key.fields) for it in steps if it.operator is RowSink
-        },
+        row_outputs=row_outputs(layout.graph),
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
         needs_release=_NEW_DEFAULTS_RELEASE if any(map(_has_new_state, steps)) else UNSET,
         inherited=sorted(it.topic for it in steps if it.is_inherited and it.role in STATEFUL | {Role.SOURCE}),
     )
+
+
+def row_outputs(graph: Graph) -> dict[str, list[str]]:
+    sinks = (each for each in graph.steps if each.operator is RowSink)
+    return {each.topic: list(each.config.key_names or each.key.fields) for each in sinks}
 
 
 def _has_new_state(step: Step) -> bool:

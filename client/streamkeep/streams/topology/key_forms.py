@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import NamedTuple
 
-from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.placement import RowKeys
+from streamkeep.streams.topology.about import row_outputs
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
 
@@ -73,8 +73,7 @@ def open_questions(layout: Layout) -> Iterator[Copartitioned]:
 
 def own_rows(graph: Graph) -> dict[str, KeySample]:
     """Return what is known in advance about the topics that the application's `to_rows` write."""
-    sinks = (each for each in graph.steps if each.operator is RowSink)
-    return {each.topic: KeySample(each.config.key_names or each.key.fields, {}) for each in sinks}
+    return {topic: KeySample(tuple(columns), {}) for topic, columns in row_outputs(graph).items()}
 
 
 def choose_forms(
