@@ -85,7 +85,10 @@ def test_a_reset_to_a_time_rebuilds_a_window_that_was_published_early_and_keeps_
     change(cluster, topic, lambda registry, about: registry.reset(about, (), since_ms=12))
     assert run(13, 3).late == 1
     rows = {each.key: json.loads(each.value)["count"] for each in cluster.records(f"{topic}-out")}
-    assert [count for key, count in sorted(rows.items()) if b"other" not in key] == [2, 3]
+    assert {b".010" in key: count for key, count in rows.items() if b"other" not in key} == {
+        False: 2,
+        True: 3,
+    }
 
 
 @pytest.mark.parametrize("denied", [None, "create", "write"])

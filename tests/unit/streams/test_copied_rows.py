@@ -107,3 +107,15 @@ def test_changed_code_computes_a_copied_row_again_although_it_has_a_later_versio
     app.deploy(partial(program, factor=10))
     app.send("events", k=0)
     assert app.rows("out") == {"k": 10}
+
+
+@pytest.mark.parametrize(("left", "expected"), [("r", ["a+b"] * 2), ("u", ["a+b"] * 2), ("c", ["a+b"])])
+def test_an_update_that_is_the_first_row_of_a_joined_table_is_no_change(left, expected):
+    def derive(app, table):
+        return table.left_join(app.table("other", key=str, value=str), lambda *both: f"{both[0]}+{both[1]}")
+
+    with joining(derive).test() as test:
+        capture(test, left, "a", COPY)
+        capture(test, "u", "b", COPY + 5, topic="other")
+        capture(test, "u", "c", COPY + 10, topic="other")
+        assert found(test, 5, COPY + 1, COPY + 10) == [*expected, "a+c"]

@@ -135,6 +135,8 @@ class Context:
     """The joins whose own functions have changed, and that have yet to rewrite all their results."""
     retries: set[str] = field(default_factory=set)
     """The changelogs of the joins that may have pending results, which the task's next start tries again."""
+    first_updates: set[int] = field(default_factory=set)
+    """While a source table emits a batch, the original indexes of the updates that are a key's first row."""
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
     failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)

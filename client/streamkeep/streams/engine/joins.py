@@ -37,7 +37,7 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
-COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
+COPIED, UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
 """The headers with which the PostgreSQL source says how a row has come about."""
 
 
@@ -206,6 +206,9 @@ class TableLookup(StatefulOperator):
         headers = batch.headers if self._dates_copies else None
         for index, (key, data, written) in enumerate(zip(keys, batch.values, times, strict=True)):
             time = self._valid_from(key, written, headers[index]) if headers else written
+            if headers and batch.row(index) in self.context.first_updates:
+                # The row has existed before, so the newest result of a join of tables has only lacked it.
+                time = (self.history.find(key, END_OF_TIME) or (NO_TIME, None))[0]
             is_tombstone = data is None and (
                 batch.origin is None or batch.origin.values[batch.row(index)] is None
             )
@@ -223,7 +226,7 @@ class TableLookup(StatefulOperator):
         if self._is_joined:  # The tables are copied one after the other, so a first result may lack one.
             return NO_TIME if COPIED in headers and (newest is None or newest[0] == NO_TIME) else time
         # An update comes first if it has overtaken the copy, or if compaction has removed the copied row.
-        return NO_TIME if newest is None and (COPIED in headers or _UPDATED in headers) else time
+        return NO_TIME if newest is None and (COPIED in headers or UPDATED in headers) else time
 
 
 def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[Any]) -> None:

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
 from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
@@ -53,6 +54,8 @@ class ClosingOperator(StatefulOperator, ABC):
 
 def keep_late(operator: Operator, batch: Columns, indexes: Sequence[int], reason: str = LATE) -> None:
     """Write the records at these indexes to the application's topic of late records, and log that."""
+    if batch.headers:  # A record of a lead-in was counted or kept before the reset.
+        indexes = [index for index in indexes if lead_in.HEADER not in batch.headers[index]]
     if not indexes:
         return
     context, name, environment = operator.context, operator.step.name, operator.context.environment

@@ -27,7 +27,7 @@ from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
 from streamkeep.streams.engine.stateless import MapBatches, WithoutLeadIn
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
-from streamkeep.streams.engine.tables import TableJoin
+from streamkeep.streams.engine.tables import SourceTable, TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
 from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.engine.windows.windowing import FixedWindows, Kept, WindowOperator
@@ -141,6 +141,9 @@ class Task:
             for step in lookup.table_steps:
                 if isinstance(operator := self.operators[step], TableJoin):
                     operator.is_looked_up = True
+                    for table in map(self.operators.get, step.upstream(within_task=True)):
+                        if isinstance(table, SourceTable):
+                            table.is_looked_up = True
 
     def pace(self, pacing: Pacing) -> None:
         """Choose how the task takes its input, once it has been filled."""
