@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -12,12 +13,12 @@ from typing import Any, TypeVar
 from kombu.exceptions import OperationalError
 
 from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
-from streamkeep.blocking.producer import close_quietly
 from streamkeep.errors import (
     AuthorizationFailedError,
     BufferFullError,
     DeliveryTimeoutError,
     NotEnoughReplicasError,
+    StreamkeepError,
     TopicExistsError,
     UnknownGroupError,
     UnknownTopicError,
@@ -49,9 +50,12 @@ class Topics:
         self._notice_topics: set[OwnTopic] = set()
 
     def close(self) -> None:
+        # While an exception is handled, a producer reports its failures by raising that one again.
+        ongoing = sys.exception()
         for producer in (self._notices, self._producer):
             # Whoever sent a task has got its outcome, and the producer has logged any lost event.
-            close_quietly(producer, timeout_ms=CLOSE_TIMEOUT_MS)
+            with suppress(StreamkeepError if ongoing is None else type(ongoing), StreamkeepError):
+                producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
         self._admin.close()
 
     # --- writing ---
