@@ -256,8 +256,8 @@ class Sink(Operator):
         return replace(batch, headers=headers)
 
     def _with_null_marked(self, batch: Columns) -> Columns:
-        """Mark a table's key None, whose bytes a sink could take for text."""
-        if not self.step.is_table or None not in batch.keys:
+        """Mark a table's key None, whose bytes a sink could take for text. Earlier releases did not."""
+        if not self.step.is_table or self.step.is_inherited or None not in batch.keys:
             return batch
         pairs = zip(batch.keys, batch.headers or [()] * len(batch), strict=True)
         return replace(batch, headers=[[*it, NULL_KEY_HEADER] if key is None else it for key, it in pairs])

@@ -12,6 +12,7 @@ from streamkeep.connect.connectors.http.requests import is_json
 from streamkeep.connect.connectors.http.settings import KeyFormat
 from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
+from streamkeep.datatypes.row_keys import is_null_key
 
 
 class _Envelope(msgspec.Struct):
@@ -33,7 +34,7 @@ def in_envelopes(records: Sequence[Record], key_format: KeyFormat) -> list[Recor
     problems: dict[str, list[int]] = {}
     for index, record in enumerate(records):
         try:
-            key, value = _key(record.key, key_format), _value(record.value)
+            key, value = _key(record, key_format), _value(record.value)
         except ValueError as error:
             problems.setdefault(str(error), []).append(index)
             continue
@@ -45,8 +46,8 @@ def in_envelopes(records: Sequence[Record], key_format: KeyFormat) -> list[Recor
     return wrapped
 
 
-def _key(key: bytes | None, key_format: KeyFormat) -> msgspec.Raw | str | None:
-    if key is None:
+def _key(record: Record, key_format: KeyFormat) -> msgspec.Raw | str | None:
+    if (key := record.key) is None or is_null_key(key, record.headers):
         return None
     try:
         text = key.decode()

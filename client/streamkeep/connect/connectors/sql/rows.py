@@ -16,7 +16,7 @@ from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import published_types
 from streamkeep.datatypes.inference import is_typed_text
-from streamkeep.datatypes.row_keys import JSON_KEY_HEADER, NULL_KEY_HEADER
+from streamkeep.datatypes.row_keys import JSON_KEY_HEADER, is_null_key
 from streamkeep_common.settings.moments import TimeError
 
 _STRING_KINDS = {"text": "a string", "binary": "bytes"}
@@ -28,8 +28,6 @@ Converter: TypeAlias = Callable[[bytes], object]
 
 NULL = b"null"
 _BAD_VALUE = (ValueError, ArithmeticError, RecursionError, msgspec.DecodeError)
-_NULL_KEYS = (b"null", b"\0null")
-"""How Streams writes None among JSON keys, and among text. Any other key has only inherited the header."""
 _decode_object = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_string = msgspec.json.Decoder(str).decode
 
@@ -104,7 +102,7 @@ def parse(position: int, record: Record, settings: Settings) -> Entry:
     key = record.key
     if key and key.startswith(b'"') and settings.key_format == "auto" and _has_json_quotes(key, record):
         key = JsonKey(key)
-    elif key in _NULL_KEYS and NULL_KEY_HEADER in record.headers:
+    elif is_null_key(key, record.headers):
         key = JsonKey(b"null")
     try:
         return Entry(position, key, None if record.value is None else split_fields(record.value))
