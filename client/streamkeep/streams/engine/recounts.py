@@ -29,7 +29,7 @@ def refusals_of_replaceable_rows(topic: str, steps: Iterable[Step]) -> Iterator[
                 f"a row of a window in topic '{topic}' replaces the earlier one, and step '{step.name}' "
                 "would count both",
                 "Read the topic as app.table(topic, key=dict, value=dict), and aggregate it with group_by. "
-                "To see every version of a row, begin the stream with .records().",
+                "Then reset the application. To see every version of a row, begin with .records().",
                 step.declared_at,
             )
 
