@@ -180,13 +180,15 @@ async def test_a_rolling_upgrade_deletes_nothing_that_the_last_release_keeps(tmp
         ]
         await asyncio.gather(control.create(1), rolled.create(3))
         stages = [(LAST_VERSION, []), ("coordinators upgraded", cluster.coordinators)]
-        stages += [(f"{each.name} upgraded", [each]) for each in cluster.brokers] + [("all upgraded", [])]
+        stages += [(f"{each.name} upgraded", [each]) for each in cluster.brokers] + [("level raised", [])]
         for stage, servers in stages:
             for server in servers:
                 assert await server.stop() == 0
                 server.variables = calendar.variables()
                 await server.start()
                 await rolled.admin.wait_until_in_sync(*TOPICS)
+            if stage == "level raised":
+                await rolled.admin.upgrade_features()
             kept = await compare(control, rolled, calendar.day, stage)
             await eventually(partial(check_replicas, cluster, calendar.day), within_s=10)
             calendar.advance()
