@@ -501,6 +501,8 @@ def _merged(first: ColumnType, second: ColumnType) -> ColumnType:
     if first.size and second.size:
         scale = max(first.size[1], second.size[1])
         return decimal_type(max(size[0] - size[1] for size in (first.size, second.size)) + scale, scale)
+    if kinds == {"duration", "interval"}:  # Streams publishes an interval only for a value that has months.
+        return ColumnType("interval")
     if kinds <= {"decimal", "integer"}:
         return ColumnType("decimal")
     return ColumnType("double") if kinds <= {"double", "float", "integer"} else ANY

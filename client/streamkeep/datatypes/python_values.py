@@ -22,6 +22,7 @@ Convert = Callable[[Any], Any]
 
 _BEYOND_PYTHON = re.compile(r"-?infinity|.* BC|[-+]\d{4,}-.*|\d{5,}-.*|24:00:00", re.ASCII)
 """The times that PostgreSQL has and Python lacks. They stay text, so that they can be passed on."""
+_INFINITIES = {"-infinity": -1, "infinity": 1}
 _TYPES: Mapping[type, ColumnType] = {
     Decimal: ColumnType("decimal"),
     date: ColumnType("date"),
@@ -120,6 +121,16 @@ def _convert_scalar(read: Convert | None, name: str, column_type: ColumnType, va
         raise ValueError(
             f"the field {name!r} is {value!r:.100}, but its published type is {column_type}"
         ) from error
+
+
+def extreme(choose: Callable[..., Any], values: Sequence[Any]) -> Any:
+    """Apply `min` or `max`. Among dates or timestamps, PostgreSQL's two infinities are beyond all others."""
+    try:
+        return choose(values)
+    except TypeError:
+        if not all(isinstance(it, date) or (type(it) is str and it in _INFINITIES) for it in values):
+            raise
+    return choose(values, key=lambda it: (_INFINITIES.get(it, 0), it))
 
 
 def scalar_type(value: Any) -> ColumnType | None:

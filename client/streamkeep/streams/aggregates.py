@@ -19,6 +19,7 @@ from typing import Any, Generic, TypeVar
 
 from streamkeep._program.user_values import whole_number
 from streamkeep.datatypes.intervals import Interval, as_length
+from streamkeep.datatypes.python_values import extreme
 from streamkeep.streams import distinct
 from streamkeep_local.extras import install_command
 
@@ -128,7 +129,7 @@ def percentile(percent: float, of: Callable[[V], Any] | None = None) -> Aggregat
 
 def least(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
     """Find the minimum value. Pass the values' type as `value` if it is not a plain JSON type."""
-    return Aggregate("least", of, lambda inputs, _: min(inputs), min, _same, _same, value)
+    return _extreme("least", min, of, value)
 
 
 def most(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
@@ -136,7 +137,7 @@ def most(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregat
 
     Pass the values' type as `value` if it is not a plain JSON type.
     """
-    return Aggregate("most", of, lambda inputs, _: max(inputs), max, _same, _same, value)
+    return _extreme("most", max, of, value)
 
 
 def first(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
@@ -194,6 +195,13 @@ def collect(limit: int, of: Callable[[V], Any] | None = None, *, value: Any = No
 def timed_type(kind: Any) -> Any:
     """Return the type `tuple[int, kind]`, which pairs a timestamp with a value."""
     return GenericAlias(tuple, (int, kind))
+
+
+def _extreme(kind: str, choose: Any, of: Callable[[V], Any] | None, value: Any) -> Aggregate[V]:
+    def merge(*both: Any) -> Any:
+        return extreme(choose, both)
+
+    return Aggregate(kind, of, lambda inputs, _: extreme(choose, inputs), merge, _same, _same, value)
 
 
 def _sum(values: Sequence[Any]) -> Any:

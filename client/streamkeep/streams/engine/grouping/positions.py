@@ -21,6 +21,7 @@ _END = b"\x00"
 _NEGATIVE, _ZERO, _POSITIVE = b"\x11", b"\x12", b"\x13"
 _TEXT, _BYTES, _UUID = b"\x20", b"\x21", b"\x22"
 _DATE, _DATETIME, _TIME, _DURATION = b"\x30", b"\x31", b"\x32", b"\x33"
+_LATE_TEXT = b"\x3f"
 _TUPLE = b"\x40"
 _NULL = b"\xf0"
 
@@ -43,6 +44,17 @@ def position_of(value: Any) -> bytes:
         f"rows cannot be ordered by a {type(value).__name__}; use a number, text, bytes, a date, a time, "
         "a timedelta, a UUID, or a tuple of those"
     )
+
+
+def ranked_position(value: Any) -> bytes:
+    """Like `position_of`, but all times lie between the texts "-infinity" and "infinity". Those two are
+    therefore in their place both among PostgreSQL's times, which they stand for, and among other text.
+    """
+    value = known_value(value)
+    if isinstance(value, tuple | list):
+        return _TUPLE + b"".join(map(ranked_position, value)) + _END
+    is_late = isinstance(value, str) and value >= "infinity"
+    return _LATE_TEXT + position_of(value) if is_late else position_of(value)
 
 
 def inverted(position: bytes) -> bytes:

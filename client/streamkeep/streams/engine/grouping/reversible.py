@@ -11,20 +11,28 @@ from decimal import Context, Decimal
 from functools import reduce
 from math import fsum
 from types import NoneType
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
 from streamkeep._program.user_functions import UNRUN, unrun_error
+from streamkeep.datatypes.intervals import Interval, as_length
+from streamkeep.datatypes.python_values import extreme
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.codecs import Codec, json_codec
 from streamkeep.streams.distinct import EXACT, value_hash
 from streamkeep.streams.engine.grouping.members import MAX_LISTED, Member, Place, update_members
 from streamkeep.streams.engine.grouping.multiset import Tree
-from streamkeep.streams.engine.grouping.positions import inverted, position_of
-from streamkeep.streams.engine.grouping.values import known_value, list_decoder, tagged
+from streamkeep.streams.engine.grouping.positions import inverted
+from streamkeep.streams.engine.grouping.values import (
+    INTERVAL,
+    interval_with,
+    known_value,
+    list_decoder,
+    tagged,
+)
 from streamkeep.streams.engine.reducers import check_aggregates
 from streamkeep_common.limits import KIB, MIB
 
@@ -32,6 +40,7 @@ _NUMBERS = (int, float, Decimal)
 _MICROSECOND = timedelta(microseconds=1)
 _ROUNDING = Context(prec=60)
 _ZERO = Decimal(0)
+_DURATIONS = frozenset({"timedelta", INTERVAL})
 _MAX_COLLECTED_BYTES = 2 * MIB
 """What the lists of one group may take together. Its state has them twice, and must fit into a record."""
 _MAX_POSITION_BYTES = 8 * KIB
@@ -45,7 +54,7 @@ class Tally(Struct, array_like=True, gc=False):
     tree: Tree | None = None
     extreme: bytes = b"[]"
     """A JSON array with the least or the greatest value, or with the collected ones, so that a query needs no
-    other record.
+    other record. For a total of intervals, it has the sum of their months.
     """
 
 
@@ -71,7 +80,7 @@ class Count:
 
     def prepare(self, value: Any) -> Any:
         """Return what a row's contribution stores for the result of `of`, or raise why it cannot."""
-        value = known_value(value)
+        value = value if type(value) is Interval else known_value(value)
         return None if value is None else self._stored(value)
 
     def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], _place: Place, /) -> None:
@@ -87,23 +96,27 @@ class Count:
 class Total(Count):
     ready_types = frozenset({int, bool, NoneType})
 
-    def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], _place: Place) -> None:
+    def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], place: Place) -> None:
+        if place.kind == INTERVAL:
+            months = _months(tally) + sum(it for _, it in added) - sum(it for _, it in removed)
+            tally.extreme = msgspec.json.encode([months])
+            added, removed = [length for length, _ in added], [length for length, _ in removed]
         tally.total = EXACT.subtract(EXACT.add(tally.total, _exact_sum(added)), _exact_sum(removed))
 
     def result(self, tallies: Tallies) -> Any:
         if not tallies:
             return None
         total = _sum_of(tallies)
-        if "timedelta" in tallies:
-            if len(tallies) > 1:
+        if tallies.keys() & _DURATIONS:
+            if tallies.keys() - _DURATIONS:
                 raise TypeError(f"{self.kind}() cannot add the group's timedeltas to its numbers")
-            return int(total) * _MICROSECOND
+            return interval_with(int(total) * _MICROSECOND, sum(map(_months, tallies.values())))
         if "float" in tallies:
             return float(total)
         return int(total) if tallies.keys() <= {"int", "bool"} else total
 
     def _stored(self, value: Any) -> Any:
-        if not isinstance(value, (*_NUMBERS, timedelta)):
+        if not isinstance(value, (*_NUMBERS, timedelta, Interval)):
             raise TypeError(f"{self.kind}() takes numbers, not a {type(value).__name__}")
         return tagged(value)
 
@@ -111,8 +124,8 @@ class Total(Count):
 class Mean(Total):
     def result(self, tallies: Tallies) -> Any:
         count = sum(each.count for each in tallies.values())
-        if "timedelta" in tallies:
-            return super().result(tallies) / count
+        if tallies.keys() & _DURATIONS:
+            return as_length(super().result(tallies)) / count
         return float(_ROUNDING.divide(_sum_of(tallies), count)) if count else None
 
 
@@ -133,22 +146,23 @@ class Extreme(Count):
             raise TypeError(
                 f"{self.kind}() got a {type(known).__name__}, which is not the type of its value="
             )
-        return tagged(known)
+        return tagged(value if type(value) is Interval else known)
 
     def update(self, tally: Tally, added: Sequence[Any], removed: Sequence[Any], place: Place) -> None:
         tally.tree = tally.tree or Tree()
         values = place.multiset(tally.tree)
-        extreme = self._choose([*values.decode(tally.extreme), *added])
+        chosen = self._choose([*values.decode(tally.extreme), *added])
         values.update(added, removed)
-        if extreme in removed:
+        if chosen in removed:
             tally.extreme = msgspec.json.encode(values.first() if self.kind == "least" else values.last())
         else:
-            tally.extreme = msgspec.json.encode([extreme])
+            tally.extreme = msgspec.json.encode([chosen])
 
     def result(self, tallies: Tallies) -> Any:
-        extremes = [list_decoder(name).decode(tallies[name].extreme)[0] for name in sorted(tallies)]
+        stored = ((name, list_decoder(name).decode(tallies[name].extreme)[0]) for name in sorted(tallies))
+        extremes = [interval_with(*value) if name == INTERVAL else value for name, value in stored]
         try:
-            return self._choose(extremes, default=None)
+            return extreme(self._choose, extremes) if extremes else None
         except TypeError:
             raise TypeError(
                 f"{self.kind}() cannot compare the group's values {extremes!r:.200}; pass their type as "
@@ -172,6 +186,13 @@ class Distinct(Count):
         return value_hash(value).hex()
 
 
+class Rules(NamedTuple):
+    """The version of the program that makes a step's members, and how that step orders values."""
+
+    version: str
+    position_of: Callable[[Any], bytes]
+
+
 class Listing(Count):
     """The base class of `collect` and `top`, which list the values of a group's first `limit` members."""
 
@@ -185,10 +206,8 @@ class Listing(Count):
         self.codec = codec
         self.definition = (of, limit)
 
-    def member(self, row: Any, _ranked: Any, _key_position: bytes, _version: str, /) -> Member | None:
-        """Return what a row contributes, or None if it is left out. The other arguments are the result of
-        `by`, the position of the row's key, and the version of the program.
-        """
+    def member(self, row: Any, _ranked: Any, _key_position: bytes, _rules: Rules, /) -> Member | None:
+        """Return what a row contributes, or None if it is left out. `_ranked` is the result of `by`."""
         raise NotImplementedError
 
     def _value(self, row: Any) -> Any:
@@ -205,7 +224,7 @@ class Collect(Listing):
         super().__init__("collect", aggregate.of, aggregate.length, codec)
         self._max_bytes = max_bytes
 
-    def member(self, row: Any, _ranked: Any, key_position: bytes, _version: str) -> Member | None:
+    def member(self, row: Any, _ranked: Any, key_position: bytes, _rules: Rules) -> Member | None:
         value = self._value(row)
         if known_value(value) is None:
             return None
@@ -247,17 +266,17 @@ class Top(Listing):
         self._ascending = ascending
         self.definition += (by, ascending)
 
-    def member(self, row: Any, ranked: Any, key_position: bytes, version: str) -> Member | None:
+    def member(self, row: Any, ranked: Any, key_position: bytes, rules: Rules) -> Member | None:
         if (value := self._value(row)) is None:
             return None
-        position = position_of(ranked)
+        position = rules.position_of(ranked)
         position = (position if self._ascending else inverted(position)) + key_position
         if len(position) > _MAX_POSITION_BYTES:
             raise ValueError(
                 f"the row's key and its value of by= take {len(position)} bytes; the limit is "
                 f"{_MAX_POSITION_BYTES}"
             )
-        return position, self.limit, b"%b %b" % (version.encode(), self.codec.encode_state(value))
+        return position, self.limit, b"%b %b" % (rules.version.encode(), self.codec.encode_state(value))
 
     @staticmethod
     def split_version(data: bytes) -> tuple[str, bytes]:
@@ -295,6 +314,10 @@ def reversible(aggregates: Mapping[str, Aggregate[Any]], rows: Codec) -> dict[st
                 f"table's groups take {', '.join(_SCALAR_AGGREGATES)}, collect"
             )
     return found
+
+
+def _months(tally: Tally) -> int:
+    return sum(msgspec.json.decode(tally.extreme, type=list[int]))
 
 
 def _sum_of(tallies: Tallies) -> Decimal:

@@ -17,8 +17,8 @@ from streamkeep.streams.engine.columns import Columns, map_column, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.grouping.groups import MAX_CONTRIBUTION_BYTES, GroupChange, Grouping
 from streamkeep.streams.engine.grouping.members import contributed
-from streamkeep.streams.engine.grouping.positions import key_position
-from streamkeep.streams.engine.grouping.reversible import Count, Listing, Total
+from streamkeep.streams.engine.grouping.positions import key_position, position_of, ranked_position
+from streamkeep.streams.engine.grouping.reversible import Count, Listing, Rules, Total
 from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
 from streamkeep.streams.engine.operator import StatefulOperator, serialized_keys, unreadable_keys
 from streamkeep.streams.engine.step import Step
@@ -37,7 +37,9 @@ class GroupRows(StatefulOperator):
         super().__init__(step, context, STORED_BYTES)
         self._grouping: Grouping = step.config
         self._changes: dict[bytes, GroupChange] = {}
-        self._version = context.environment.right_versions.get(step.topic, "")
+        # New positions must fit among those that an earlier release has stored.
+        order = position_of if step.is_inherited else ranked_position
+        self._rules = Rules(context.environment.right_versions.get(step.topic, ""), order)
 
     def resume(self) -> None:
         if self._grouping.key.serializer is not None:
@@ -160,7 +162,7 @@ class GroupRows(StatefulOperator):
         self, listing: Listing, rows: Sequence[Any], positions: Sequence[bytes]
     ) -> tuple[Sequence[Any], Errors]:
         ranked, errors = ([None] * len(rows), {}) if listing.by is None else map_column(listing.by, rows)
-        members, failures = map_column(listing.member, rows, ranked, positions, [self._version] * len(rows))
+        members, failures = map_column(listing.member, rows, ranked, positions, [self._rules] * len(rows))
         return [each and contributed(each) for each in members], failures | errors
 
 

@@ -20,11 +20,13 @@ import msgspec
 
 from streamkeep._program.user_functions import UNRUN, unrun_error
 from streamkeep.datatypes.branches import without_branch
-from streamkeep.datatypes.intervals import as_length
+from streamkeep.datatypes.intervals import Interval, as_length
 from streamkeep.streams.json_types import without_numpy
 
 _PLAIN = frozenset({int, float, str, bool})
 _TYPES = {each.__name__: each for each in (*_PLAIN, bytes, Decimal, date, datetime, time, timedelta, UUID)}
+INTERVAL = "Interval"
+"""The name of an interval with months. It is stored as its length, by which it sorts, and its months."""
 _MAX_EXPONENT = 1_000
 """An exact sum has a digit for every power of ten between those of its terms."""
 
@@ -40,11 +42,18 @@ def known_value(value: Any) -> Any:
 
 def tagged(value: Any) -> Any:
     """Return a value's JSON form. Raises TypeError or ValueError if it has none."""
+    if type(value) is Interval:
+        return INTERVAL, (value.length, value.months)
     if isinstance(value, tuple):
         items = list(map(known_value, value))
         return "".join(f"{_type_name(each)}," for each in items) or ",", items
     name = _type_name(value)
     return value if type(value) in _PLAIN else (name, value)
+
+
+def interval_with(length: timedelta, months: int) -> Interval | timedelta:
+    """Return the interval that has this length, including these months."""
+    return Interval(months, length - Interval(months, timedelta()).length) if months else length
 
 
 def by_type(column: Sequence[Any]) -> dict[str, Sequence[Any]]:
@@ -62,6 +71,7 @@ def by_type(column: Sequence[Any]) -> dict[str, Sequence[Any]]:
 
 @lru_cache(maxsize=1024)
 def list_decoder(name: str) -> msgspec.json.Decoder[list[Any]]:
+    name = "timedelta,int," if name == INTERVAL else name
     kinds = tuple(_TYPES[each.partition(" ")[0]] for each in name.split(",") if each)
     return msgspec.json.Decoder(GenericAlias(list, GenericAlias(tuple, kinds) if "," in name else kinds[0]))
 
