@@ -50,12 +50,11 @@ class RowSink(Sink):
     def _headers(self, row: FlatRow, table_key: bytes, earlier: Headers) -> Headers:
         headers = [each for each in earlier if each[0] not in ABOUT_THE_VALUE]
         headers.append(_key_header(row.key_columns))
-        if row.value is None:
-            return headers
-        if types := column_types(row.fields, field_types(earlier)):
-            headers.append(cached_header(TYPES_HEADER, *types.items()))
-        if self.step.is_table and table_key != row.key:
-            headers.append((TABLE_KEY_HEADER, table_key))
+        if row.value is not None:
+            if types := column_types(row.fields, field_types(earlier)):
+                headers.append(cached_header(TYPES_HEADER, *types.items()))
+            if self.step.is_table and table_key != row.key:
+                headers.append((TABLE_KEY_HEADER, table_key))
         if not self.step.is_inherited and repeats_windows(self.step.inputs[0]):
             headers.append(REPLACEABLE_HEADER)
         return headers

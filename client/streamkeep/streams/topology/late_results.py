@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from streamkeep.streams.engine.recounts import recounted_windows, repeats_windows, rolled_up_window
-from streamkeep.streams.engine.row_sink import RowSink
+from streamkeep.streams.engine.recounts import recounted_windows, repeats_windows
 from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.windows.rollup import is_replaced
 from streamkeep.streams.errors import Refusal
 
 DEFAULT_LATENESS_MS = 86_400_000
@@ -16,7 +16,7 @@ DEFAULT_LATENESS_MS = 86_400_000
 
 def with_default_lateness(step: Step, steps: Sequence[Step]) -> Any:
     """Return the configuration of a new step. Where corrections do no harm, windows take them for a day."""
-    if step.role is not Role.WINDOW or step.config.window.states_lateness or not _is_replaced(step, steps):
+    if step.role is not Role.WINDOW or step.config.window.states_lateness or not is_replaced(step, steps):
         return step.config
     return replace(step.config, window=replace(step.config.window, lateness_ms=DEFAULT_LATENESS_MS))
 
@@ -53,7 +53,7 @@ def lateness_refusals(steps: Sequence[Step], *, lacks_finish: bool = False) -> I
 def _is_final(step: Step, steps: Sequence[Step]) -> bool:
     """Return whether the step holds results that cannot be taken back once they are published."""
     if step.role is Role.WINDOW:
-        return not (step.config.window.lateness_ms and _is_replaced(step, steps))
+        return not (step.config.window.lateness_ms and is_replaced(step, steps))
     return step.role is Role.STREAM_JOIN and step.config.keeps_unmatched(0)
 
 
@@ -62,17 +62,3 @@ def _lacks_grace(step: Step) -> bool:
         window = step.config.window
         return not (window.states_grace or window.states_lateness or window.lateness_ms)
     return step.role is Role.STREAM_JOIN and not step.config.states_grace
-
-
-def _is_replaced(step: Step, steps: Sequence[Step]) -> bool:
-    """Return whether every later step puts a new result of this window in the place of the earlier one."""
-
-    def readers(source: Step) -> list[Step]:
-        return [each for each in steps if source in each.inputs and each.role is not Role.LATE]
-
-    def replaces(reader: Step) -> bool:
-        if reader.role is Role.STATELESS:  # One that nothing reads is there for its side effects.
-            return bool(readers(reader)) and all(map(replaces, readers(reader)))
-        return reader.operator is RowSink or reader.role is Role.RETAIN or rolled_up_window(reader) is step
-
-    return step.config.window.kind == "fixed" and all(map(replaces, readers(step)))

@@ -39,7 +39,10 @@ class RetainedWindows(StatefulOperator):
         for key, window in zip(keys, batch.values, strict=True):
             if self.step.inputs[0].config.window.kind == "session":
                 self._remove_merged(key, window)
-            self._windows.put(window.end_ms, key, snapshot(window))
+            if window.value is not None:
+                self._windows.put(window.end_ms, key, snapshot(window))
+            elif self._windows.times(key, window.end_ms, window.end_ms):  # It has lost all its records.
+                self._windows.remove(window.end_ms, key)
 
     def on_time(self, time: int) -> None:
         self._windows.expire(time - self.step.config)

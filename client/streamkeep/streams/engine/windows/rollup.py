@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import reduce
 from typing import Any
 
 from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.recounts import rolled_up_window
+from streamkeep.streams.engine.recounts import repeats_windows, rolled_up_window
 from streamkeep.streams.engine.reducers import MismatchError
+from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
-from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows, once_per_record
 from streamkeep.streams.times import NO_TIME
@@ -38,6 +39,8 @@ class Rollup(FixedWindows):
         self._records = columns_of([])
         self._parts: dict[tuple[int, bytes], list[int]] = {}
         """The sorted times of the parts, by their window's start and key."""
+        self._can_delete = False
+        """Whether the readers can delete a result. Otherwise an emptied window gets that of no records."""
 
     def follow(self, operators: Mapping[Step, Operator]) -> None:
         """Connect side 1. The steps that lead to side 0 must already be connected, so that they run first."""
@@ -46,6 +49,8 @@ class Rollup(FixedWindows):
         assert isinstance(source, FixedWindows), "only fixed windows have corrections"
         self.source = source
         source.outputs.append((self, 1))
+        steps = list(self.context.environment.partitions)
+        self._can_delete = not self.step.is_inherited and is_replaced(self.step, steps)
 
     def resume_parts(self, stored_keys: list[bytes]) -> None:
         """Index the parts. A window that was changed without them, by an earlier release or before its input
@@ -86,8 +91,25 @@ class Rollup(FixedWindows):
                     fail(records, own[0], error)
                     self._replace(start, key, batch.times[index], None)
                     changed[start, key] = None
-        self._emit_updates(changed, empty=self.step.config.reducer.empty_state)
+        self._emit_changes(changed)
         self.emit_late(records, sorted({each for it in late for each in made_of.get(batch.row(it), ())}))
+
+    def _emit_changes(self, changed: Collection[tuple[int, bytes]]) -> None:
+        self._emit_updates(changed, empty=None if self._can_delete else self.step.config.reducer.empty_state)
+        if self._can_delete and repeats_windows(self.step):
+            self._emit_deletions((at, key) for at, key in changed if self._changed[at][key][1] is None)
+
+    def _emit_deletions(self, windows: Iterable[tuple[int, bytes]]) -> None:
+        """Delete the results of windows that have lost all their records. That includes open ones, because
+        the end of a run publishes those that are ahead of the clock.
+        """
+        bounds = ((key, start, self.window.end_of(start)) for start, key in windows)
+        results = [(key, start, end, None, end - 1) for key, start, end in bounds]
+        if batch := self._batch_of(results, lambda _: None):
+            for reader, side in self.outputs:
+                # A later rollup gets only side 1, as for a result that a filter has dropped.
+                if side == 1 or reader.step.role in (Role.SINK, Role.RETAIN):
+                    reader.receive(batch, side)
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
         if side == 0:
@@ -139,6 +161,20 @@ class Rollup(FixedWindows):
         for key in (*self._stored[start], *self._changed.get(start, ())):
             self._drop_parts(start, key)
         super()._delete(start)
+
+
+def is_replaced(step: Step, steps: Sequence[Step]) -> bool:
+    """Return whether every later step puts a new result of this window in the place of the earlier one."""
+
+    def readers(source: Step) -> list[Step]:
+        return [each for each in steps if source in each.inputs and each.role is not Role.LATE]
+
+    def replaces(reader: Step) -> bool:
+        if reader.role is Role.STATELESS:  # One that nothing reads is there for its side effects.
+            return bool(readers(reader)) and all(map(replaces, readers(reader)))
+        return reader.operator is RowSink or reader.role is Role.RETAIN or rolled_up_window(reader) is step
+
+    return step.config.window.kind == "fixed" and all(map(replaces, readers(step)))
 
 
 def _part_key(start: int, key: bytes, time: int) -> bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from heapq import heappop, heappush
 from typing import Any, NamedTuple
 
@@ -76,17 +76,20 @@ class WindowOperator(ClosingOperator):
         """Emit window results if they are of the kind that the user asked for with `emit=`. `final` says
         whether these are the final results of closed windows or running updates.
         """
+        if final != self.window.emits_updates and (batch := self._batch_of(results, self.reducer.result)):
+            self.emit(batch)
+
+    def _batch_of(self, results: Sequence[Result], value_of: Callable[[Any], Any]) -> Columns | None:
+        """Return the records of those results that no reset has left incomplete, if there are any."""
         if self._earliest_start is not None:
             first = min(self._earliest_start, self._rebuilt.first_start if self._rebuilt else END_OF_TIME)
             results = [each for each in results if each[1] >= first]
-        if not results or final == self.window.emits_updates:
-            return
+        if not results:
+            return None
         keys, starts, ends, states, times = zip(*results, strict=True)
-        values = list(map(Window, starts, ends, map(self.reducer.result, states)))
-        self.emit(
-            Columns(
-                list(map(self.step.key.decode, keys)), values, times, headers=self._lead_in_headers(results)
-            )
+        values = list(map(Window, starts, ends, map(value_of, states)))
+        return Columns(
+            list(map(self.step.key.decode, keys)), values, times, headers=self._lead_in_headers(results)
         )
 
     def _lead_in_headers(self, results: Sequence[Result]) -> list[Headers] | None:
