@@ -21,7 +21,7 @@ JSON_KEY_HEADER = ("streamkeep.key-format", b"json")
 NULL_KEY_HEADER = ("streamkeep.key-format", b"null")
 """The header which says that a record's key stands for NULL, and not for the text "null"."""
 
-_NULL_KEYS = (b"null", b"\0null")
+NULL_KEYS = (b"null", b"\0null")
 """How Streams writes None among JSON keys, and among text. Any other key has only inherited the header."""
 _MAX_HEADER_BYTES = 16 * 1_024
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -41,7 +41,7 @@ def row_identity(key: bytes, headers: Sequence[tuple[str, bytes | None]]) -> Row
 
 
 def is_null_key(key: bytes | None, headers: Iterable[tuple[str, bytes | None]]) -> bool:
-    return key in _NULL_KEYS and NULL_KEY_HEADER in headers
+    return key in NULL_KEYS and NULL_KEY_HEADER in headers
 
 
 def key_header(columns: Sequence[str]) -> tuple[str, bytes]:

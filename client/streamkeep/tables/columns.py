@@ -27,6 +27,7 @@ from streamkeep.datatypes.declarations import (
     published_types,
 )
 from streamkeep.datatypes.inference import Shape
+from streamkeep.datatypes.row_keys import NULL_KEYS, is_null_key
 from streamkeep.datatypes.values import decode, encode
 from streamkeep.tables.fallbacks import Fallbacks, is_utf8
 from streamkeep.tables.formats import Formats
@@ -123,6 +124,14 @@ class Columns:
         return replace(self, schema=pa.schema(types, self.schema.metadata), fields=fields)
 
 
+def column_keys(batch: ConsumedBatch[Any, Any]) -> list[Any]:
+    """Return the keys for the column `_key`, in which the key None of a Streams table is NULL."""
+    keys: list[Any] = list(batch.keys or [None] * len(batch))
+    if batch.headers and any(each in keys for each in NULL_KEYS):
+        return [None if is_null_key(key, batch.headers.get(at, ())) else key for at, key in enumerate(keys)]
+    return keys
+
+
 class Sample:
     """Chooses a table's columns from a sample of records.
 
@@ -151,7 +160,7 @@ class Sample:
     def add_batch(self, batch: ConsumedBatch) -> None:
         """Add records to the sample, and keep them, so that a warning can name an odd one."""
         self._batches.append(batch)
-        self.add(batch.keys or (), batch.values, batch.headers.values())
+        self.add(column_keys(batch), batch.values, batch.headers.values())
 
     def add(
         self, keys: Iterable[bytes | None], values: Iterable[bytes | None], headers: Iterable[Headers] = ()

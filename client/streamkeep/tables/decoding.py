@@ -28,7 +28,7 @@ from streamkeep.datatypes.declarations import JSON, MAX_DECIMAL_DIGITS, NULL, TE
 from streamkeep.datatypes.inference import type_of
 from streamkeep.datatypes.oddities import all_fit, declarable, widened
 from streamkeep.datatypes.values import decode_leniently, excerpt
-from streamkeep.tables.columns import BINARY, RECORD_TYPE, Columns, Field, Sample
+from streamkeep.tables.columns import BINARY, RECORD_TYPE, Columns, Field, Sample, column_keys
 from streamkeep.tables.formats import Formats, Types, as_bytes
 from streamkeep.tables.frame_losses import RoundedIntegers
 from streamkeep.tables.notices import MAX_NAMED, Notice, addition_notice, missed_notice
@@ -158,7 +158,7 @@ class Decoder:
                 of_fields.append((field, arrays[-1]))
                 self._watch.add_values(field, batches, cells, arrays[-1])
             elif column.name == "_key":
-                arrays.append(self._key_array(keys_of(batches)))
+                arrays.append(self._key_array(list(chain.from_iterable(map(column_keys, batches)))))
             elif column.name == "_value":
                 arrays.append(self._bytes_array(column, self._value_bytes(values)))
             elif column.name == RECORD_TYPE:
