@@ -128,8 +128,9 @@ async def test_new_columns_take_and_sort_totals_whatever_the_first_ones_are(deli
         groups.agg(revenue=total(lambda it: it["price"] and number(it["price"]))).to_rows(results, key="id")
         await asyncio.to_thread(app.run, delivery.cluster.bootstrap, until="end")
         await delivery.run()
-    rows = delivery.target.sql("select id, revenue from items order by revenue")
-    assert [float(revenue) for _, revenue in rows] == sorted(float(each or 0) for each in prices)
+    rows = delivery.target.sql("select id, revenue from items order by revenue nulls first")
+    expected = [None] * prices.count(None) + sorted(float(each) for each in prices if each)
+    assert [revenue and float(revenue) for _, revenue in rows] == expected
     assert {type(key) for key, _ in rows} == {int}
 
 
