@@ -40,6 +40,8 @@ class GivingUp:
 
     async def make_room(self, log_dir: OpenDirectory) -> None:
         """Delete overdue records until the directory is no longer filling, or has none left."""
+        # Records whose waiting has just ended are deleted, but their files may still take the space.
+        await log_dir.removals.carry_out(is_urgent=True)
         waiting = list(await self._overdue(log_dir))
         if not waiting:
             return

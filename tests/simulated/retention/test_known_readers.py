@@ -386,6 +386,22 @@ async def test_a_filling_disk_first_deletes_what_nobody_waits_for(world):
     assert [await world.start_offset((name, 0)) for name in ("t", "read", "limited")] == [0, 10, 10]
 
 
+@simulated(min_free_bytes=str(MIB // 2))
+async def test_a_filling_disk_removes_the_files_of_records_whose_waiting_has_just_ended(world):
+    for name in ("t", "busy"):
+        await world.fill(0, name)
+    await world.write("t", 20)
+    await world.commit(0)
+    await world.pass_days(8)
+    disk = world.cluster.brokers[1].disk
+    disk.set_capacity(disk.used() + 2 * MIB)
+    await world.commit(20)
+    assert await world.start_offset() == 20
+    with patch.object(LogDirectory, "_become_full") as became_full:
+        await world.write("busy", 18)
+    assert not became_full.called
+
+
 @simulated()
 async def test_only_surplus_idle_groups_lose_their_offsets(world):
     await world.fill(1, retention_ms="-1")
