@@ -281,7 +281,9 @@ async def test_only_values_reach_the_server(cluster, server, http, form):
     async with Producer(cluster.bootstrap) as producer:
         await producer.send(topic, None, key=b"deleted")
         await producer.send(topic, b"1", key=b"\r\nmine: 1", headers={"Host": b"mine", "mine": b"1"})
-    await run_once(cluster.bootstrap, http(topic, form, headers={"content-type": "text/plain"}))
+    await run_once(
+        cluster.bootstrap, http(topic, form, headers={"content-type": "text/plain"}, envelope=False)
+    )
     (request,) = server.requests
     assert "mine" not in f"{request.target} {request.headers}"
     assert request.headers.get_all("Content-Type") == ["text/plain"]

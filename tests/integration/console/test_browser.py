@@ -56,8 +56,9 @@ expect.set_options(timeout=DEADLINE_S * 1_000)
 
 
 def fill(cluster, home):
-    for name, partitions in {"flights": 3, "markup": 1, "live": 1, "delays": 1}.items():
+    for name, partitions in {"flights": 3, "markup": 1, "live": 1}.items():
         cluster.create_topic(name, partitions=partitions)
+    cluster.create_topic("delays", partitions=1, settings={"cleanup_policy": "compact"})
     with blocking.Producer(cluster.bootstrap) as producer:
         for number in range(FLIGHTS):
             flight = {"number": number, "carrier": "UA" if number % 2 else "AA", "dep_delay": number}

@@ -74,6 +74,7 @@ def tuesday(admin, producer):
             ticks.append(job.tick)
             job.ack()
     assert ticks[-1].first_time == before.next_tick, ticks
+    admin.alter_topic_settings("takings", set={"cleanup_policy": "compact"})  # The changelog's upgrade step.
     assert takings(producer, {b"c": None, b"a": 2}) == {"cents": 7, "largest": 5, "prices": 2}
 
 
