@@ -61,10 +61,12 @@ def test_fastapi_counts_each_view_that_it_accepts_through_a_kill_and_a_stop(tmp_
         server = service.serve(STARTED, workers=1)
         until(lambda: service.ask("GET", "/pages") == [clicks])
 
-        # With more partitions than its state has, the application fails: first running, then at the start.
+        # The service ends if its application fails: while it runs, for new partitions, and at its start.
         with Admin(service.typist.bootstrap) as admin:
             admin.add_partitions("views", 5)
             assert server.wait(TIMEOUT_S) != 0
+            (changelog,) = (each.name for each in admin.list_topics() if each.name.endswith(".state"))
+            admin.delete_topic(changelog)
             assert service.serve(STARTED, workers=1).wait(TIMEOUT_S) != 0
             assert not admin.describe_groups(["page-views"]).values_or_raise()["page-views"].members
 
