@@ -11,7 +11,7 @@ import pytest
 
 from streamkeep import Client
 from streamkeep.blocking import Producer
-from streamkeep.streams import App, StateError, tumbling
+from streamkeep.streams import App, NotOwnerError, StateError, tumbling
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.testing import Cluster
 from tests.integration.test_streams import running, send, until
@@ -101,14 +101,15 @@ def test_an_application_of_an_earlier_release_keeps_its_keys_and_stops_at_a_spli
     assert (keys[1], b"3") in [(each.key, each.value) for each in cluster.records(f"{topic}-out")]
 
 
-def test_a_query_warns_once_of_keys_that_another_process_has(cluster, topic, caplog):
+def test_a_query_refuses_a_key_that_another_process_has(cluster, topic):
     one, two = App(topic), App(topic)
     table, _ = (each.table(topic, key=str, value=str) for each in (one, two))
     with running(cluster, one):
-        assert not any(map(table.get, "abcdefgh")) and "View" not in caplog.text
+        assert not any(map(table.get, "abcdefgh"))
         with running(cluster, two):
             until(lambda: one.metrics().tasks == 1)
-            assert not any(map(table.get, "abcdefgh")) and caplog.text.count("View") == 1
+            with pytest.raises(NotOwnerError, match="View"):
+                list(map(table.get, "abcdefgh"))
 
 
 def test_health_has_a_notice_of_dead_letters_over_several_runs(cluster, topic):
