@@ -85,5 +85,5 @@ def test_deleted_rows_leave_no_state():
 def test_a_stream_cannot_join_the_result():
     app, result = joined("join")
     app.stream("in", key=str).join(result, max)
-    with pytest.raises(TopologyError, match="foreign-key join"):
-        app.describe()
+    with pytest.raises(TopologyError, match="foreign-key join"), app.test():
+        pass
