@@ -9,6 +9,8 @@ from tests.support.web_services import kill_a_worker, service_of, stop_as_system
 pytest.importorskip("django.tasks", reason="Django 6 needs Python 3.12; `make test-django` installs one")
 
 BILL = ".venv/bin/python -m examples.django_shop.manage streamkeep_worker --processes 2"
+OUTLASTS_CLAIM_S = 150
+"""The entries that a killed sender had claimed stay in the outbox for 75 s."""
 
 
 def test_every_order_that_was_accepted_is_billed(db, tmp_path, monkeypatch):
@@ -37,7 +39,8 @@ def test_every_order_that_was_accepted_is_billed(db, tmp_path, monkeypatch):
             kill_a_worker(worker, "spawn_main")
             go_on()
             stop_as_systemd(server, worker)
-        service.typist.shell(f"{BILL} --until-empty")
+        last = service.start(f"{BILL} --until-empty")
+        assert last.wait(OUTLASTS_CLAIM_S) == 0, last.log.read_text()
         with Admin(service.typist.bootstrap) as admin:
             assert admin.describe_queue("tasks.default").dead == 0
     assert {each["order"]: cents for cents, each in load.answers.items()}.items() <= invoices().items()
