@@ -4,7 +4,7 @@ state even if they were serialized differently.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import islice
 
 from streamkeep.serializers import FetchesSchemas
@@ -87,7 +87,7 @@ def _has_variants(step: Step) -> bool:
     return step.key.canonical is not None and step.key.type is not int
 
 
-class Placement:
+class KeyPlaces:
     """Stops a stateful step whose equal keys may be in different partitions, because a join would miss
     matches, and equal keys would get separate state.
 
@@ -96,81 +96,68 @@ class Placement:
     release created, accept any partitioner until their keys show that there are several.
     """
 
-    def __init__(self, step: Step, context: Context) -> None:
+    def __init__(self, step: Step, app: str, partitions: int, hashes: KeyHashes) -> None:
         self._step = step
-        self._context = context
-        self._app = context.environment.options.name
-        self._partition = context.partition
-        self._partitions = context.environment.partitions[step]
-        self._hashes = context.environment.placements.hashes(step.topic)
-        self._readers = [
+        self._app = app
+        self._partitions = partitions
+        self.readers = [
             [each for each in source.upstream(within_task=True) if each.role in READING]
             for source in step.inputs
         ]
-        roles = {each.role for side in self._readers for each in side}
-        self._is_repartitioned = Role.RECEIVE in roles
-        self._is_routed = is_placed_by_producers(step)
+        roles = {each.role for side in self.readers for each in side}
+        self.is_repartitioned = Role.RECEIVE in roles
         joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
-        self._follows_repartition = self._is_repartitioned and (joins_source or _has_variants(step))
-        self._is_strict = self._follows_repartition or (joins_source and not step.is_inherited)
-        self._watch = self._shared_watch(reads_source=Role.SOURCE in roles)
-
-    def _shared_watch(self, *, reads_source: bool) -> PartitionerWatch | None:
-        """Return None if the keys cannot be misplaced, or an earlier step has checked them."""
-        first, *others = self._step.inputs
+        self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
+        self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)
+        first, *others = step.inputs
         is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
-        is_needed = self._is_strict or self._is_routed or (reads_source and not is_checked)
-        if self._partitions == 1 or not is_needed:
-            return None
-        watch = PartitionerWatch(self._partitions, self._known_partitioners())
-        return self._context.environment.partitioners.setdefault(self._step, watch)
-
-    def _known_partitioners(self) -> list[KeyHashes]:
-        if self._follows_repartition:
-            return [self._hashes]
+        self.is_needed = partitions > 1 and (
+            self._is_strict or is_placed_by_producers(step) or (Role.SOURCE in roles and not is_checked)
+        )
+        """False if the keys cannot be misplaced, or an earlier step has checked them."""
         # Topics of rows are not recognized as such if they were empty at the start.
-        return [self._hashes, _CRC32, *([ROW_HASHES] if _has_variants(self._step) else [])]
+        foreign = [_CRC32, *([ROW_HASHES] if _has_variants(step) else [])]
+        self.watch = PartitionerWatch(partitions, [hashes, *([] if self.follows_repartition else foreign)])
 
-    def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
+    def check(self, keys: Iterable[bytes], partition: int, side: int) -> Collection[bytes]:
         """Raise TopologyError or StateError unless the keys from the step's input number `side` may be in
-        this task's partition."""
-        if self._watch is None:
-            return
+        this partition. Return the distinct keys whose place matters."""
         distinct = dict.fromkeys(keys)
         if len(self._step.inputs) > 1 and self._step.key.null_key:  # It matches nothing, wherever it is.
             distinct.pop(self._step.key.null_key, None)
         if self._is_strict:
-            if stray := self._watch.stray(distinct, self._partition):
-                raise self._stray_error(*stray, side)
-        elif evidence := self._watch.conflict(distinct, self._partition):
+            if stray := self.watch.stray(distinct, partition):
+                raise self._stray_error(*stray, partition, side)
+        elif evidence := self.watch.conflict(distinct, partition):
             raise self._conflict_error(evidence)
-        if self._is_routed and (key := self._misplaced(distinct)) is not None:
-            self._is_routed = False
-            place = self._describe(key, self._hashes[key] % self._partitions, side)
-            self._context.environment.misplaced[self._step.topic] = place
+        return distinct
 
-    def _describe(self, key: bytes, expected: int, side: int) -> str:
-        topics = ", ".join(each.topic for each in self._readers[side] if each.role is Role.SOURCE)
+    def describe(self, key: bytes, expected: int, partition: int, side: int) -> str:
+        topics = ", ".join(each.topic for each in self.readers[side] if each.role is Role.SOURCE)
         return (
-            f"key {key!r} of topic '{topics}' is in partition {self._partition}, but step "
+            f"key {key!r} of topic '{topics}' is in partition {partition}, but step "
             f"'{self._step.name}' expects it in partition {expected}: the producer uses another partitioner "
             "or serializes the key differently, or partitions were added since"
         )
 
-    def _stray_error(self, key: bytes, expected: int, side: int) -> TopologyError | StateError:
-        if all(each.role is Role.RECEIVE for each in self._readers[side]):
-            return self._state_error(
-                f"has pending input for key {key!r} that was serialized and partitioned differently"
+    def _stray_error(
+        self, key: bytes, expected: int, partition: int, side: int
+    ) -> TopologyError | StateError:
+        if all(each.role is Role.RECEIVE for each in self.readers[side]):
+            return StateError(
+                f"step '{self._step.name}' has pending input for key {key!r} that was serialized and "
+                "partitioned differently",
+                advice=_reset_advice(self._app),
             )
         advice = (
             'Copy the topic of a table with app.table(...).to("copy") and join a table of the copy, and give '
             f"a stream a key_by. Then run `streamctl streams reset {self._app}`. Neither is needed for a "
             "topic that has always had the default partitioner (murmur2_random in librdkafka)."
         )
-        if any(each.is_table for each in self._readers[side]):
+        if any(each.is_table for each in self.readers[side]):
             advice += f" {MOVED_ROWS}"
         is_json = self._step.inputs[side].key.name == "json"
-        if self._follows_repartition and is_json and ROW_HASHES[key] % self._partitions == self._partition:
+        if self.follows_repartition and is_json and ROW_HASHES[key] % self._partitions == partition:
             # One key cannot prove it, because any partitioner may choose that partition.
             advice = (
                 "The key is where the PostgreSQL source or to_rows would put it. If one of them writes the "
@@ -178,13 +165,18 @@ class Placement:
                 f"rows meanwhile, it stops again and needs `streamctl streams reset {self._app}`. "
                 f"For any other producer: {advice}"
             )
-        return self._refusal(f"{self._describe(key, expected, side)}, so the join would miss rows", advice)
+        return self._refusal(
+            f"{self.describe(key, expected, partition, side)}, so the join would miss rows", advice
+        )
 
     def _refusal(self, problem: str, advice: str) -> TopologyError:
-        return TopologyError(Refusal(problem, advice, self._step.declared_at).located, advice=advice)
+        refusal = Refusal(problem, advice, self._step.declared_at)
+        error = TopologyError(refusal.located, advice=advice)
+        error.refusals = (refusal,)
+        return error
 
     def _conflict_error(self, evidence: str) -> TopologyError:
-        topics = [repr(each.topic) for side in self._readers for each in side if each.role is Role.SOURCE]
+        topics = [repr(each.topic) for side in self.readers for each in side if each.role is Role.SOURCE]
         remedy = "Put a key_by before the step, and then in_order() if it depends on the order of records."
         if self._step.role is Role.TABLE:
             remedy = (
@@ -199,6 +191,32 @@ class Placement:
             f"{remedy} Run `streamctl streams reset {self._app}` before the next start.",
         )
 
+
+class Placement:
+    """Checks the keys that one task of a stateful step receives and restores."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        environment = context.environment
+        self._step = step
+        self._context = context
+        self._app = environment.options.name
+        self._partition = context.partition
+        self._partitions = environment.partitions[step]
+        self._hashes = environment.placements.hashes(step.topic)
+        self._is_routed = is_placed_by_producers(step)
+        self._places = KeyPlaces(step, self._app, self._partitions, self._hashes)
+        self._places.watch = environment.partitioners.setdefault(step, self._places.watch)
+
+    def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
+        """Call `KeyPlaces.check`, and note a key for which a query would ask the wrong process."""
+        if not self._places.is_needed:
+            return
+        distinct = self._places.check(keys, self._partition, side)
+        if self._is_routed and (key := self._misplaced(distinct)) is not None:
+            self._is_routed = False
+            place = self._places.describe(key, self._hashes[key] % self._partitions, self._partition, side)
+            self._context.environment.misplaced[self._step.topic] = place
+
     def open_state(self, backend: Backend) -> Backend:
         """Check the keys of a restored state store, and return a backend that finds them even in older
         encodings.
@@ -210,7 +228,7 @@ class Placement:
             stored_keys = self._older_keys(backend, offset)
             backend = CanonicalKeyBackend(backend, stored_keys) if stored_keys else backend
             check_equal_keys_have_equal_bytes(self._step, self._context, _record_keys(backend, offset))
-        if self._watch is not None and not self._follows_repartition:
+        if self._places.is_needed and not self._places.follows_repartition:
             # The keys of earlier runs may be from another producer than those to come.
             is_whole = self._is_routed and self._context.environment.options.address is not None
             keys = islice(_record_keys(backend, offset), None if is_whole else _RESTORED_SAMPLE)
@@ -243,7 +261,7 @@ class Placement:
             has_serializer = codec.serializer is not None
             if has_serializer and embeds_keys:
                 raise self._changed_key_error(codec, stored[offset:], "is part of a join's state")
-            if (self._is_repartitioned or has_serializer) and self._misplaced([key]) is not None:
+            if (self._places.is_repartitioned or has_serializer) and self._misplaced([key]) is not None:
                 raise self._changed_key_error(codec, stored[offset:], "belongs to another partition")
             stored_keys[canonical] = stored
         return stored_keys

@@ -1,9 +1,9 @@
-"""Reads a few keys of the sources, from which `topology/key_forms.py` learns how they are partitioned."""
+"""Reads a few keys of the sources, to learn how they are partitioned before any task starts."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import aclosing
 from itertools import islice
 
@@ -11,9 +11,13 @@ from streamkeep._cluster.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
+from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.engine.columns import map_column
-from streamkeep.streams.engine.step import Step
-from streamkeep.streams.placement import hashed_bytes
+from streamkeep.streams.engine.key_checks import KeyPlaces
+from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.errors import Refusal, TopologyError
+from streamkeep.streams.placement import Placements, hashed_bytes
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.runtime.deployment_plan import Plan
 from streamkeep.streams.runtime.earlier_results import origin_ids
@@ -35,6 +39,7 @@ from streamkeep_common.partitioning import positive_murmur2
 _logger = get_logger(__name__)
 
 _SAMPLED_RECORDS = 100
+_CHECKED_RECORDS = 1_000
 _RESUMING_WAIT_S = 5.0
 
 
@@ -95,34 +100,80 @@ async def _are_of_postgres(client: Client, plan: Plan, topics: Sequence[str]) ->
 async def _sample(client: Client, source: Step, count: int) -> KeySample | None:
     """Return None if the first records show nothing: they have no valid key, or another partitioner has
     placed one."""
-    codec, columns, valid = source.key, tuple[str, ...](), dict[bytes, bytes]()
-    for batch in await _first_batches(client, source.topic, count):
+    columns, valid = tuple[str, ...](), dict[bytes, bytes]()
+    for batch in await _read(client, source.topic, count, _SAMPLED_RECORDS):
         columns = key_columns(batch.headers.get(0, ()))
-        written = list(islice(filter(None, batch.keys or ()), _SAMPLED_RECORDS))
-        hashed = [hashed_bytes(key, columns) for key in written]
-        if any(positive_murmur2(key) % count != batch.topic_partition.partition for key in hashed):
+        hashed = {key: hashed_bytes(written, columns) for key, written in _valid_keys(source, batch).items()}
+        if any(positive_murmur2(it) % count != batch.topic_partition.partition for it in hashed.values()):
             return None
-        keys, errors = map_column(
-            lambda key, names: codec.encode(read_row_key(codec, key, names)),
-            written,
-            [columns] * len(written),
-        )
-        valid |= {keys[index]: key for index, key in enumerate(hashed) if index not in errors}
+        valid |= hashed
     return KeySample(columns, valid) if valid else None
 
 
-async def _first_batches(client: Client, topic: str, count: int) -> list[ConsumedBatch]:
-    """Read enough records for a sample, or all that there are. Open transactions are not waited for."""
+async def refuse_misplaced_keys(client: Client, plan: Plan) -> None:
+    """Raise TopologyError if the oldest or newest keys of any partition would stop a new step. Its tasks
+    check every key, but one of them may write results before another has met a misplaced key.
+    """
+    layout, placements = plan.layout, Placements(plan.current.key_forms)
+    stored = plan.existing.keys() - plan.renewed
+    samples, refusals = dict[Step, list[tuple[int, Collection[bytes]]]](), list[Refusal]()
+    for step in layout.graph.steps:
+        if step.role not in STATEFUL - {Role.ORDER} or step.topic in stored:
+            continue
+        places = KeyPlaces(step, layout.graph.app, layout.partitions[step], placements.hashes(step.topic))
+        try:
+            for side, readers in enumerate(places.readers if places.is_needed else ()):
+                for source in (each for each in readers if _can_sample(each, plan)):
+                    if source not in samples:
+                        samples[source] = await _keys_at_both_ends(
+                            client, source, plan.existing[source.topic]
+                        )
+                    for partition, keys in samples[source]:
+                        places.check(keys, partition, side)
+        except TopologyError as error:
+            refusals += error.refusals
+    refuse(refusals)
+
+
+def _can_sample(reader: Step, plan: Plan) -> bool:
+    """Return whether a new step gets all records of this topic, and their keys need no schema registry."""
+    is_read_whole = reader.is_table or reader.topic not in plan.read
+    is_source = reader.role is Role.SOURCE and reader.topic in plan.existing
+    return is_source and is_read_whole and not isinstance(reader.key.serializer, FetchesSchemas)
+
+
+async def _keys_at_both_ends(client: Client, source: Step, count: int) -> list[tuple[int, Collection[bytes]]]:
+    batches = await _read(client, source.topic, count, _CHECKED_RECORDS)
+    batches += await _read(client, source.topic, count, _CHECKED_RECORDS, newest=True)
+    return [(each.topic_partition.partition, _valid_keys(source, each)) for each in batches]
+
+
+def _valid_keys(source: Step, batch: ConsumedBatch) -> dict[bytes, bytes]:
+    """Return the bytes that the producer wrote for each of a batch's canonical keys."""
+    codec, columns = source.key, key_columns(batch.headers.get(0, ()))
+    written = list(islice(dict.fromkeys(filter(None, batch.keys or ())), _CHECKED_RECORDS))
+    keys, errors = map_column(lambda key: codec.encode(read_row_key(codec, key, columns)), written)
+    return {keys[index]: key for index, key in enumerate(written) if index not in errors}
+
+
+async def _read(
+    client: Client, topic: str, count: int, records: int, *, newest: bool = False
+) -> list[ConsumedBatch]:
+    """Read about so many of each partition's oldest records, or of its newest if it has more than that. Open
+    transactions are not waited for."""
     found: list[ConsumedBatch] = []
     if not count:
         return found
     async with Consumer(client, reset="earliest") as consumer:
         ends = await consumer.end_offsets(TopicPartition(topic, each) for each in range(count))
-        for partition in (each for each, end in ends.items() if end):
-            await consumer.assign({partition: "earliest"})
-            async with aclosing(consumer.batches(until={partition: ends[partition]})) as batches:
+        for partition, end in ends.items():
+            if end <= (records if newest else 0):
+                continue
+            await consumer.assign({partition: end - records if newest else "earliest"})
+            missing = records
+            async with aclosing(consumer.batches(until={partition: end})) as batches:
                 async for batch in batches:
                     found.append(batch)
-                    if sum(map(len, found)) >= _SAMPLED_RECORDS:
-                        return found
+                    if (missing := missing - len(batch)) <= 0:
+                        break
     return found
