@@ -14,6 +14,7 @@ from streamkeep.backup import findings, stored
 from streamkeep.backup.lineage import ClusterBackups, Lineage, describe_choices, lineage_of
 from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of, salvaged_pieces
 from streamkeep.backup.reports import BackupError, BackupInfo, NoBackupError, Progress, UnreadableObjectError
+from streamkeep.backup.verdicts import Judged, Verdict, verdict_of
 from streamkeep.mirror.logs.frames import Chunk
 from streamkeep.mirror.progress.points import partitions_of
 from streamkeep.topic_partition import TopicPartition
@@ -112,7 +113,7 @@ class Archive:
             raise ValueError("choose a backup either by its name or by a time")
         listed = [each for each in await self._listing() if name in (None, each.name)]
         lineage = await self._lineage(listed, "Add one cluster's folder to the URL, or name a backup")
-        async with aclosing(self._of_lineage(lineage, listed, at_ms)) as backups:
+        async with aclosing(self._candidates(lineage, listed, at_ms)) as backups:
             backup = await _first_with(topics, backups)
         if backup is None:
             which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
@@ -173,39 +174,41 @@ class Archive:
             for backup in sorted(backups, key=lambda each: -each.info.time_ms):
                 yield backup
 
-    async def _of_lineage(
-        self, lineage: Lineage, listed: list[ListedBackup], at_ms: int | None
-    ) -> AsyncGenerator[Backup, None]:
-        """Yield the backups of one history up to `at_ms`, newest first.
+    async def judged(self, listed: Mapping[str, list[ListedBackup]]) -> AsyncGenerator[Reading, None]:
+        """Yield the backups of one history with their verdicts, newest first, reading no more than is taken.
 
-        Those that a replacement made while it was still empty are left out.
+        `listed` has the backups of each folder, with the oldest folder first.
         """
-        for folder in reversed(lineage.folders):
-            own = [each for each in listed if each.folder == folder]
-            async with aclosing(self._newest_first(own, at_ms)) as backups:
-                is_successor = folder != lineage.folders[0]
-                async for backup in backups:
-                    is_successor = is_successor or bool(backup.info.predecessor)
-                    if not (is_successor and backup.info.is_empty):
-                        yield backup
+        newer: list[Judged] = []
+        for rank, own in reversed(list(enumerate(listed.values()))):
+            async with aclosing(self.read_leniently(own)) as backups:
+                async for each in backups:
+                    info, backup = (each.info, each) if isinstance(each, Backup) else (each, None)
+                    verdict = verdict_of(info, newer, follows_another=rank > 0)
+                    newer.append(Judged(info, verdict))
+                    yield Reading(info, verdict, backup)
+
+    async def _candidates(
+        self, lineage: Lineage, listed: list[ListedBackup], at_ms: int | None
+    ) -> AsyncGenerator[tuple[Backup, Verdict], None]:
+        """Yield the backups up to `at_ms` that may be chosen, newest first. An unreadable one is an error."""
+        due = [each for each in listed if at_ms is None or each.second_ms <= at_ms]
+        by_folder = {folder: [it for it in due if it.folder == folder] for folder in lineage.folders}
+        async with aclosing(self.judged(by_folder)) as readings:
+            async for info, verdict, backup in readings:
+                if backup is None:
+                    raise UnreadableObjectError(info.problem)
+                if verdict is not Verdict.BEFORE_RESTORE and (at_ms is None or info.time_ms <= at_ms):
+                    yield backup, verdict
 
     async def has_whole_backup(self, folder: str) -> bool:
-        """Return whether a cluster's folder has a backup that is not partial."""
-        async with aclosing(self._newest_first(await self.backups_in(folder + "/"), None)) as backups:
-            async for backup in backups:
-                if not backup.info.is_partial:
+        """Return whether a cluster's folder has a whole backup."""
+        listed = await self.backups_in(folder + "/")
+        async with aclosing(self._candidates(Lineage([folder + "/"]), listed, None)) as backups:
+            async for _, verdict in backups:
+                if verdict is Verdict.WHOLE:
                     return True
         return False
-
-    async def _newest_first(
-        self, listed: list[ListedBackup], at_ms: int | None
-    ) -> AsyncGenerator[Backup, None]:
-        seconds = {it.second_ms for it in listed if at_ms is None or it.second_ms <= at_ms}
-        for second_ms in sorted(seconds, reverse=True):
-            backups = [await self.open(each) for each in listed if each.second_ms == second_ms]
-            for backup in sorted(backups, key=lambda each: -each.info.time_ms):
-                if at_ms is None or backup.info.time_ms <= at_ms:
-                    yield backup
 
     async def is_in_use(self, folder: str) -> bool:
         """Return whether brokers keep their objects in this folder."""
@@ -326,14 +329,15 @@ def _is_outage(error: BaseException) -> bool:
     return isinstance(error, BucketUnavailableError)
 
 
-async def _first_with(topics: Collection[str] | None, backups: AsyncGenerator[Backup, None]) -> Backup | None:
+async def _first_with(
+    topics: Collection[str] | None, backups: AsyncGenerator[tuple[Backup, Verdict], None]
+) -> Backup | None:
     """Return the first backup that is whole or has the `topics`, or else the first of all."""
     partial_ones: list[Backup] = []
-    async for backup in backups:
-        info = backup.info
-        if partial_ones and _is_left_behind(backup, partial_ones[0]):
+    async for backup, verdict in backups:
+        if verdict is Verdict.EXPIRED and partial_ones:
             break
-        if topics is None or not info.is_partial or (topics and set(topics) <= set(info.topics)):
+        if topics is None or verdict is Verdict.WHOLE or (topics and set(topics) <= set(backup.info.topics)):
             backup.findings += (findings.PASSED_OVER(item=it.info.name) for it in partial_ones)
             if topics is not None and not topics and not backup.stored.HasField("scope"):
                 await _compare_with_next(backup, backups)
@@ -347,15 +351,10 @@ async def _first_with(topics: Collection[str] | None, backups: AsyncGenerator[Ba
     return newest
 
 
-def _is_left_behind(backup: Backup, newest: Backup) -> bool:
-    """Return whether a predecessor's backup has expired. Only its own cluster would have removed it."""
-    return backup.folder != newest.folder and 0 < backup.stored.expires_ms <= newest.info.time_ms
-
-
-async def _compare_with_next(backup: Backup, older: AsyncGenerator[Backup, None]) -> None:
+async def _compare_with_next(backup: Backup, older: AsyncGenerator[tuple[Backup, Verdict], None]) -> None:
     """Look for a sign that a backup of an earlier release is partial."""
     with suppress(UnreadableObjectError):  # that one is not needed
-        before = await anext(older, None)
+        before, _ = await anext(older, (None, None))
         if before is not None and (lacking := set(before.info.topics).difference(backup.info.topics)):
             backup.findings.append(
                 findings.MAY_BE_PARTIAL(item=backup.info.name, lacking=listed_names(lacking))
@@ -370,6 +369,14 @@ class ListedBackup(NamedTuple):
     second_ms: int
     delay_ms: int | None
     """The cluster's delete delay, if that has changed since."""
+
+
+class Reading(NamedTuple):
+    """A backup of a history with its verdict. `backup` is None if it is unreadable."""
+
+    info: BackupInfo
+    verdict: Verdict
+    backup: Backup | None
 
 
 class Content(NamedTuple):

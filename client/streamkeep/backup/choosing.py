@@ -8,10 +8,11 @@ from typing import NamedTuple
 from uuid import UUID
 
 from streamkeep.backup import findings, stored
-from streamkeep.backup.archive import Archive, Backup, ListedBackup, in_parallel
+from streamkeep.backup.archive import Archive, Backup, ListedBackup
 from streamkeep.backup.lineage import lineage_of
-from streamkeep.backup.reports import BackupError, NoBackupError, UnreadableObjectError
+from streamkeep.backup.reports import BackupError, NoBackupError
 from streamkeep.backup.uploads import uploads_as_backup
+from streamkeep.backup.verdicts import Verdict
 from streamkeep_common.findings import Finding, listed
 from streamkeep_common.mirroring import RESTORE_LINK_PREFIX
 from streamkeep_common.tier.names import LONGEST_TOPIC, parse_topic_folder, topic_folder_name
@@ -193,19 +194,17 @@ class _History:
                 self.folder_of |= dict.fromkeys(ids, folder)
 
     async def read_backups(self) -> None:
-        if not self.backups:
-            for folder in self.folders:
-                await in_parallel(self._read_backup, await self.archive.backups_in(folder))
-            self.backups.sort(key=lambda it: (self.folders.index(it.listed.folder), it.time_ms), reverse=True)
-
-    async def _read_backup(self, each: ListedBackup) -> None:
-        try:
-            backup = await self.archive.open(each)
-        except UnreadableObjectError as error:
-            self.backups.append(_Contents(each, each.second_ms + 999, {}, error.message))
+        if self.backups:
             return
-        if backup.info.is_empty and each.folder != self.folders[0]:
-            return  # A replacement made it before its restore.
+        by_folder = {each: await self.archive.backups_in(each) for each in self.folders}
+        by_name = {each.name: each for own in by_folder.values() for each in own}
+        async for info, verdict, backup in self.archive.judged(by_folder):
+            if backup is None:
+                self.backups.append(_Contents(by_name[info.name], info.time_ms + 999, {}, info.problem))
+            elif verdict is not Verdict.BEFORE_RESTORE:
+                self._add(by_name[info.name], backup)
+
+    def _add(self, each: ListedBackup, backup: Backup) -> None:
         ids = {topic: topic_id for topic, topic_id in backup.topic_ids.items() if topic in self.ids}
         self.backups.append(_Contents(each, backup.info.time_ms, ids))
         for point, saved in zip(backup.stored.point.topics, backup.stored.topics, strict=True):

@@ -20,6 +20,7 @@ from streamkeep.backup.defaults import chosen_defaults
 from streamkeep.backup.earlier import Earlier, has_gone_on_without, other_clusters_with_records, read_earlier
 from streamkeep.backup.pieces import MismatchError, Piece
 from streamkeep.backup.reports import BackupError, BackupInfo, Progress, no_progress
+from streamkeep.backup.verdicts import Verdict, verdict_of
 from streamkeep.mirror.catalog import admin_of, describe_topics
 from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
 from streamkeep.mirror.planning import is_tiered
@@ -55,6 +56,12 @@ _POLL_S: Final = 0.25
 _RELEASE_S: Final = 5.0
 _WAITING_SHARE: Final = 0.25
 """The share of the delete delay after which a backup that has waited takes a new restore point."""
+_OUTCOMES: Final = {
+    Verdict.WHOLE: BACKUP_WHOLE,
+    Verdict.PARTIAL: BACKUP_PARTIAL,
+    Verdict.BEFORE_RESTORE: BACKUP_NOT_NEEDED,
+}
+"""What health is told of a new backup."""
 
 _logger = get_logger(__name__)
 
@@ -106,8 +113,9 @@ async def create_backup(
             )
             backup = await creation.run(wait_s, require_erasure=require_erasure)
             is_made = True
-            attempt.outcome = BACKUP_PARTIAL if backup.info.is_partial else BACKUP_WHOLE
-            ending.is_complete = not creation.is_empty_replacement and await _counts(archive, backup)
+            verdict = verdict_of(backup.info, (), follows_another=creation.is_empty_replacement)
+            attempt.outcome = _OUTCOMES[verdict]
+            ending.is_complete = await _counts(archive, backup, verdict)
         finally:
             try:
                 await tiers.lease(client, ending, timeout_s=None if is_made else _RELEASE_S)
@@ -552,12 +560,12 @@ def _settings_of(topic: TopicInfo) -> dict[str, str]:
     return carried_settings(topic) | tiering | plans.held_limits(topic)
 
 
-async def _counts(archive: Archive, backup: Backup) -> bool:
+async def _counts(archive: Archive, backup: Backup, verdict: Verdict) -> bool:
     """Return whether the backup counts for the alert. Beside whole ones, a partial one does not."""
+    if verdict is not Verdict.PARTIAL:
+        return verdict is Verdict.WHOLE
     try:
-        return not backup.info.is_partial or not await archive.has_whole_backup(
-            backup.folder.removesuffix("/")
-        )
+        return not await archive.has_whole_backup(backup.folder.removesuffix("/"))
     except BackupError as error:
         _logger.warning("could not read the earlier backups: %s", error.message)
         return False

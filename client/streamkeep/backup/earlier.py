@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from streamkeep.backup.archive import Archive, Backup
 from streamkeep.backup.reports import BackupError
 from streamkeep.backup.stored import accounts_for_mirrors
+from streamkeep.backup.verdicts import Verdict
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.topics import DIVERGED_SUFFIX
 from streamkeep_proto.v1.backup_pb2 import WholeBackup
@@ -41,28 +42,30 @@ async def read_earlier(archive: Archive, folder: str, predecessors: Sequence[Pre
     is_known = True
     topics: set[str] = set()
     try:
-        for each in [folder, *(f"{it.folder}/" for it in reversed(predecessors))]:
-            async with aclosing(archive.read_leniently(await archive.backups_in(each))) as backups:
-                async for backup in backups:
-                    if not isinstance(backup, Backup):
-                        is_known = False
-                        continue
-                    # A rebuild of the metadata loses the cluster's own record.
-                    predecessors = predecessors or backup.stored.predecessors
-                    precedes_restore = bool(predecessors) and backup.info.is_empty
-                    if precedes_restore or (last_whole := _last_whole(backup)) is None:
-                        continue
-                    topics.update(last_whole.topics)
-                    if accounts_for_mirrors(backup.stored):
-                        return Earlier(predecessors, WholeBackup(topics=sorted(topics)))
+        folders = [*(f"{each.folder}/" for each in predecessors if f"{each.folder}/" != folder), folder]
+        listed = {each: await archive.backups_in(each) for each in folders}
+        async with aclosing(archive.judged(listed)) as readings:
+            async for _, verdict, backup in readings:
+                if backup is None:
+                    is_known = False
+                    continue
+                # A rebuild of the metadata loses the cluster's own record.
+                predecessors = predecessors or backup.stored.predecessors
+                if (last_whole := _last_whole(backup, verdict)) is None:
+                    continue
+                topics.update(last_whole.topics)
+                if accounts_for_mirrors(backup.stored):
+                    return Earlier(predecessors, WholeBackup(topics=sorted(topics)))
     except BackupError as error:
         _logger.warning("could not read the earlier backups: %s", error.message)
         is_known = False
     return Earlier(predecessors, WholeBackup(topics=sorted(topics)) if is_known or topics else None)
 
 
-def _last_whole(backup: Backup) -> WholeBackup | None:
-    if not backup.info.is_partial:
+def _last_whole(backup: Backup, verdict: Verdict) -> WholeBackup | None:
+    if verdict is Verdict.BEFORE_RESTORE:
+        return None
+    if verdict is Verdict.WHOLE:
         return WholeBackup(topics=sorted(backup.info.topics))
     scope = backup.stored.scope
     return scope.last_whole if scope.HasField("last_whole") else None

@@ -68,8 +68,8 @@ LAST_COPY: Final = Kind(
 PREDECESSOR_KEPT: Final = Kind(
     "predecessor-kept",
     _NOTICE,
-    "{item} stays, because it is the newest whole copy of a cluster that has been replaced; to remove it, "
-    "add --name {item}",
+    "{items} stay, because they are the last copies of a cluster from which another was restored; if it is "
+    "lost and you no longer need them, remove them with --name",
 )
 MIRRORED_KEPT: Final = Kind(
     "mirrored-kept",

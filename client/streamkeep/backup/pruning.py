@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
@@ -11,7 +11,7 @@ from streamkeep.backup import findings, stored
 from streamkeep.backup.archive import Archive, ListedBackup, Meter, in_parallel
 from streamkeep.backup.claims import ABANDONED_MS, Lease, leased, read_claims
 from streamkeep.backup.pieces import Piece
-from streamkeep.backup.prune_rules import COPY_FIRST, Copies, Rule, newest_whole, newest_whole_of_each
+from streamkeep.backup.prune_rules import COPY_FIRST, Rule, newest_whole, newest_whole_of_each
 from streamkeep.backup.reports import (
     BackupError,
     BackupInfo,
@@ -39,9 +39,9 @@ async def prune_copies(
     """Remove the copies before the newest `keep` whole ones, or those of backups that are `older_than_ms`.
     With both, a copy must meet both conditions. Those in `names` are removed even if they are unreadable.
 
-    The newest whole copy always stays, and so does what a running `copy_backup` needs. A restored cluster's
-    copies count together with its predecessor's, whose newest whole one stays unless it is in `names`. So
-    does the last copy of a topic that has become a mirror.
+    The newest whole copy always stays, and so does what a running `copy_backup` needs. The copies of a
+    restored cluster and of its predecessor are counted separately, so a rehearsal displaces none. The last
+    copy of a topic that has become a mirror stays too, unless it is in `names`.
 
     With `plan`, the result of a dry run, only copies that it lists are removed. Raises BackupError, and
     deletes nothing, in a cluster's own folder, if a manifest is unreadable, or if the newest whole copy turns
@@ -108,7 +108,8 @@ async def _plan(surveys: Sequence[_Survey], rule: Rule, now_ms: int) -> PruneRep
     details = [
         *_risks(surveys, kept),
         *_still_needed(selected, removed),
-        *_kept_by_rule(rule, clusters, now_ms, unwanted=unwanted, mirrored=mirrored),
+        *_kept_for_predecessors(surveys),
+        *(findings.MIRRORED_KEPT(item=each.name) for each in unwanted if each.name in mirrored),
     ]
     if spared:
         details.append(findings.OBJECTS_SPARED(total=f"{spared:,}"))
@@ -130,20 +131,11 @@ def _still_needed(selected: Sequence[BackupInfo], removed: Sequence[BackupInfo])
     return (findings.COPY_RUNNING(item=each.name) for each in selected if each not in removed)
 
 
-def _kept_by_rule(
-    rule: Rule,
-    clusters: Copies,
-    now_ms: int,
-    *,
-    unwanted: Sequence[BackupInfo],
-    mirrored: Container[str],
-) -> Iterator[Finding]:
-    """Name the old copies that stay as the last of a predecessor, or of a topic that has become a mirror."""
-    for name in sorted(rule.outdated(clusters, now_ms) & rule.last_of_clusters(clusters)):
-        yield findings.PREDECESSOR_KEPT(item=name)
-    for copy in unwanted:
-        if copy.name in mirrored:
-            yield findings.MIRRORED_KEPT(item=copy.name)
+def _kept_for_predecessors(surveys: Sequence[_Survey]) -> Iterator[Finding]:
+    """Name the copies that no newer one will displace, because their cluster seems to have been replaced."""
+    restored = [at for at, each in enumerate(surveys) if any(it.predecessor for it in each.kept)]
+    for survey in surveys[: max(restored, default=0)]:
+        yield from (findings.PREDECESSOR_KEPT(item=each.name) for each in survey.kept)
 
 
 def _oldest_first(copy: BackupInfo) -> tuple[int, str]:

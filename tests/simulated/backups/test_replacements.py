@@ -98,7 +98,6 @@ async def test_an_empty_replacements_backups_are_never_chosen_copied_or_counted(
     newest = await back_up(world, world.west, b"b")
     assert (await world.archive().find(at_ms=stored.time_in(newest) - 1)).info.name == real
     await copy_backup(world.archive(), vault)
-    assert not (await prune_copies(vault, keep=2)).removed
     await prune_copies(vault, keep=1)
     assert await names_in(vault) == [real, newest]
 
@@ -142,6 +141,7 @@ async def test_every_command_follows_one_history_through_two_restores(world):
         await world.restore(north, topics=["t"], rename_to="t2", from_manifests=True)
         found = [b"".join((await north.values(f"t{each}"))[0]) for each in range(3)]
     assert found == [b"abcde", b"ab", b"abcde"]
+    assert not (await prune_copies(vault, keep=2)).removed  # A successor may be only a rehearsal.
     report = await prune_copies(vault, keep=1)
     assert items(report, "predecessor-kept") == [first[-1], second[-1]] and not items(report, "last-copy")
     assert await names_in(vault) == [first[-1], second[-1], newest]
