@@ -18,11 +18,11 @@ from typing import NamedTuple
 from documents import ROOT, keep, with_part
 
 from streamctl.reports import health_kinds
-from streamctl.reports.problems import HealthKind
+from streamctl.reports.problems import RELAYED, HealthKind
 from streamkeep.mirror import codes, companions, durability
 from streamkeep.streams import warning_codes
 from streamkeep.streams.warning_codes import WarningCode
-from streamkeep_common.findings import Kind
+from streamkeep_common.findings import Kind, Severity
 
 SECTION = re.compile(r" *# --- (.+) ---")
 
@@ -38,36 +38,48 @@ class Page(NamedTuple):
     name: str
     modules: Sequence[ModuleType]
     columns: Sequence[str]
-    first_cells: Callable[[object], list[str] | None]
-    """Returns the code and the other cells before the docstring, or None for a value that is no code."""
+    cells: Callable[[object, list[str]], list[str] | None]
+    """Returns the row for a value and its docstring's paragraphs, or None for a value that is no code."""
 
 
-def health_cells(value: object) -> list[str] | None:
-    if isinstance(value, dict):  # One code for several categories, which share their class.
+def health_cells(value: object, paragraphs: list[str]) -> list[str] | None:
+    if isinstance(value, dict):  # One code for several categories, which share everything else.
         value = next(iter(value.values()))
     if not isinstance(value, HealthKind):
         return None
-    finding = value.of("")
-    if finding.is_warning:
-        return [value.code, "warning"]
-    if finding.is_notice:
-        return [value.code, "notice"]
-    return [value.code, "passing" if value.is_passing else "lasting"]
+    meaning, *actions = paragraphs or [""]
+    wordings = [value, *value.cases.values()]
+    sentences = [template_text(each.template) for each in wordings if each.template]
+    steps = [*actions, *(template_text(each.step) for each in wordings if each.step)]
+    if not meaning or not steps:
+        raise ValueError(f"the code {value.code} needs a docstring, and a step or a second paragraph")
+    return [value.code, health_class(value), meaning, "<br>".join(sentences), "<br>".join(steps)]
 
 
-def mirror_cells(value: object) -> list[str] | None:
+def health_class(kind: HealthKind) -> str:
+    if kind.severity is Severity.ERROR:
+        return "passing" if kind.is_passing else "lasting"
+    return kind.severity.value
+
+
+def template_text(template: str) -> str:
+    """Return a template as the reference shows it, where `{name}` is the finding's name."""
+    return "(in the words of its source)" if template == RELAYED else template.replace("{item}", "{name}")
+
+
+def mirror_cells(value: object, paragraphs: list[str]) -> list[str] | None:
     """A kind that only rewords another's message shares that one's row."""
     if isinstance(value, Kind) and codes.KINDS[value.code] is value:
-        return [value.code, value.severity.value]
+        return [value.code, value.severity.value, *paragraphs]
     return None
 
 
-def streams_cells(value: object) -> list[str] | None:
-    return [value.value] if isinstance(value, WarningCode) else None
+def streams_cells(value: object, paragraphs: list[str]) -> list[str] | None:
+    return [value.value, *paragraphs] if isinstance(value, WarningCode) else None
 
 
 PAGES = (
-    Page("health", [health_kinds], ["code", "class", "meaning"], health_cells),
+    Page("health", [health_kinds], ["code", "class", "meaning", "message", "next step"], health_cells),
     Page(
         "mirror-findings",
         [codes, companions, durability],
@@ -115,13 +127,12 @@ def tables(page: Page) -> dict[str, str]:
     header = table_row(page.columns) + "|---" * width + "|\n"
     found: dict[str, str] = {}
     for constant in (each for module in page.modules for each in constants(module)):
-        if (first_cells := page.first_cells(constant.value)) is None:
+        if (row := page.cells(constant.value, constant.paragraphs)) is None:
             continue
-        code, *others = first_cells
-        cells = [f"`{code}`", *others, *constant.paragraphs]
+        code, *others = row
+        cells = [f"`{code}`", *others]
         if not constant.paragraphs or len(cells) > width:
-            wanted = " and the ".join(page.columns[len(first_cells) :])
-            raise ValueError(f"the code {code} needs a docstring with one paragraph for the {wanted}")
+            raise ValueError(f"the code {code} needs a docstring whose paragraphs fit {page.columns}")
         cells += [""] * (width - len(cells))
         found[constant.section] = found.get(constant.section, header) + table_row(cells)
     return found

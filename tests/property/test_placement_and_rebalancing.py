@@ -189,7 +189,7 @@ def test_the_metrics_and_the_report_show_what_a_rebalance_then_repairs():
         topic = TopicInfo(
             name=name, partitions=[PartitionInfo(replicas=e.replicas) for e in cluster.partitions]
         )
-        return [each[:2] for each in imbalances(list(cluster.image.brokers.values()), [topic])]
+        return [(each.kind, each.name) for each in imbalances(list(cluster.image.brokers.values()), [topic])]
 
     assert (counter.of(cluster.image), reported()) == ((0, False), [])
     cluster.add("c")

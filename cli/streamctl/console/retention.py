@@ -42,7 +42,8 @@ def retention_findings(found: Sequence[Problem]) -> Iterator[Finding]:
             shown.add(command)
             ending = ":" if command else " the command above for this topic." if each.command else "."
             subject = "Readers" if each.name == EVERY else f"Reader {each.name}"
-            text = f"{subject} {each.value('summary')}{ending}"
+            summary = each.problem.removesuffix(f" `{each.command}`")
+            text = f"{subject} {summary}{ending}"
             yield ranked(Finding("idle", text, topic_url(each.topics[0], "groups"), "Topic", command), each)
         else:
             text = each.problem.replace("`", "")

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from streamkeep import Acl
     from streamkeep_proto.v1.queues_pb2 import QueueInfo
 
+_UNCHECKED = kinds.DEAD_LETTER_ACCESS_UNCHECKED
+
 
 class Route(NamedTuple):
     """The queue, group, connector or application `name` copies records of `source` to `dead_letters`."""
@@ -37,26 +39,24 @@ class Route(NamedTuple):
 
 
 async def check_access(cluster: Cluster, topics: Collection[str], *, timeout_s: float) -> list[Problem]:
-    """Return the `access_notices`, and a warning for each part of that check that was left out."""
-    gaps: list[str] = []
-    found = await access_notices(replace(cluster, warn=gaps.append), topics, timeout_s=timeout_s)
-    return [*found, *(kinds.DEAD_LETTER_ACCESS_UNCHECKED.of(EVERY, reason=each) for each in gaps)]
+    """Return a warning for each route that widens access, and for each part of that check that was left out.
 
-
-async def access_notices(cluster: Cluster, topics: Collection[str], *, timeout_s: float) -> list[Problem]:
-    """Return a notice for each route that widens access. `topics` are those that the user may describe."""
+    `topics` are those that the user may describe.
+    """
+    gaps: list[Problem] = []
     try:
         async with asyncio.timeout(timeout_s):
             if not (acls := await cluster.admin.list_acls()):
                 return []
-            queues, programs = await asyncio.gather(_of_queues(cluster), _of_programs(cluster, topics))
+            queues, programs = await asyncio.gather(
+                _of_queues(cluster, gaps), _of_programs(cluster, topics, gaps)
+            )
     except AuthenticationFailedError:
         raise
     except (StreamkeepError, TimeoutError) as error:
         reason = str(error) or f"there was no answer in {seconds_text(timeout_s)}"
-        cluster.warn(f"access to dead letters was not checked: {reason}")
-        return []
-    return list(widened([*queues, *programs], acls, set(topics)))
+        return [_UNCHECKED.of(EVERY, reason=reason)]
+    return [*widened([*queues, *programs], acls, set(topics)), *gaps]
 
 
 def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str]) -> Iterator[Problem]:
@@ -67,26 +67,29 @@ def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str
             )
 
 
-async def _of_queues(cluster: Cluster) -> list[Route]:
-    queues = await describe_queues(cluster, await cluster.admin.list_queues())
-    routes = await asyncio.gather(*map(partial(_of_queue, cluster), queues))
+async def _of_queues(cluster: Cluster, gaps: list[Problem]) -> list[Route]:
+    def note_denial(reason: str) -> None:
+        gaps.append(_UNCHECKED.of(EVERY, reason=reason))
+
+    queues = await describe_queues(replace(cluster, warn=note_denial), await cluster.admin.list_queues())
+    routes = await asyncio.gather(*map(partial(_of_queue, cluster, gaps), queues))
     return [each for each in routes if each is not None]
 
 
-async def _of_queue(cluster: Cluster, info: QueueInfo) -> Route | None:
+async def _of_queue(cluster: Cluster, gaps: list[Problem], info: QueueInfo) -> Route | None:
     group, source = info.definition.share_group, info.definition.topic
     if not group:
         return Route("queue", info.queue, source, info.definition.dead_letters)
     try:
         configs = await describe_configs(cluster.client, group, timeout_s=cluster.client.request_timeout_s)
     except AuthorizationFailedError as error:
-        cluster.warn(f"access to the dead letters of {info.queue} was not checked: {error.message}")
+        gaps.append(_UNCHECKED.of(EVERY, "queue", queue=info.queue, reason=error.message))
         return None
     copies = configs.get(COPY_RECORD) == "true"
     return Route("group", group, source, configs.get(DEAD_LETTER_TOPIC, "")) if copies else None
 
 
-async def _of_programs(cluster: Cluster, topics: Collection[str]) -> list[Route]:
+async def _of_programs(cluster: Cluster, topics: Collection[str], gaps: list[Problem]) -> list[Route]:
     unread: list[str] = []
 
     async def read(topic: str) -> Rows:
@@ -106,7 +109,5 @@ async def _of_programs(cluster: Cluster, topics: Collection[str]) -> list[Route]
         for source in (filter(each.reads, topics) if each.dead_letters else ())
     ]
     if unread:
-        cluster.warn(
-            f"access to dead letters was not checked in full without `read` on {first_names(unread)}"
-        )
+        gaps.append(_UNCHECKED.of(EVERY, "unread", names=first_names(unread)))
     return routes

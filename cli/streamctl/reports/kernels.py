@@ -25,13 +25,6 @@ if TYPE_CHECKING:
 Dirs = Mapping[int, "Sequence[LogDir] | StreamkeepError"]
 """The log directories of each broker, or why they are unknown."""
 
-_USE_RACKS = (
-    "move them apart, or make each host a rack (in the Helm chart, brokers.racks.enabled with "
-    "brokers.racks.label=kubernetes.io/hostname) and run `streamctl cluster rebalance`"
-)
-_REBALANCE = "run `streamctl cluster rebalance`"
-_ADD_HOSTS = "run the brokers on at least as many hosts as there are replicas"
-
 
 def brokers_by_kernel(dirs: Dirs) -> list[frozenset[int]]:
     """Group the brokers whose kernel is known. A file system's name begins with the kernel's boot id."""
@@ -58,11 +51,11 @@ def shared_kernels(
         hosts = len(kernels) + len(networked.difference(*kernels))  # A broker that is down may have its own.
         yield kinds.SHARED_KERNEL.of(
             id_list(sorted(kernel)),
+            *(["few-hosts"] if hosts < len(replicas) else _rack_cases(kernel, brokers)),
             topics=[topic],
             brokers=brokers_text(sorted(kernel)),
             amount=counted(len(crowded), "partition"),
             example=f"{topic}:{partition}",
-            remedy=_ADD_HOSTS if hosts < len(replicas) else _remedy_with_racks(kernel, brokers),
         )
 
 
@@ -89,9 +82,9 @@ def _crowded(
     ]
 
 
-def _remedy_with_racks(kernel: frozenset[int], brokers: Sequence[BrokerInfo]) -> str:
+def _rack_cases(kernel: frozenset[int], brokers: Sequence[BrokerInfo]) -> list[str]:
     """A rebalance is enough if the kernel's brokers count as a rack, and no other broker is in it."""
     racks = Racks(brokers)
     rack = racks.of([min(kernel)])
     is_own_rack = kernel == {each.broker_id for each in brokers if racks.of([each.broker_id]) == rack}
-    return _REBALANCE if is_own_rack else _USE_RACKS
+    return ["own-rack"] if is_own_rack else []

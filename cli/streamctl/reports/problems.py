@@ -6,15 +6,25 @@ subject, and never at their wording.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
+from typing import NamedTuple
 
 from streamctl.reports.table import Table
 from streamkeep_common.findings import Finding, Kind, Severity
 
 EVERY = "*"
 """The name in a problem which says that a check has failed. Nothing of these kinds can have this name."""
+RELAYED = "{report}"
+"""The template of a finding that a server or a connector has worded, because only it has the facts."""
+
+
+class Wording(NamedTuple):
+    """What one case of a kind says instead. None leaves that part as it is."""
+
+    template: str | None = None
+    step: str | None = None
 
 
 class Audience(Enum):
@@ -37,16 +47,31 @@ class HealthKind(Kind):
 
     category: str
     """What its findings are about, such as a broker or a partition."""
+    step: str = ""
+    """The template of what to do next, which follows the sentence after a semicolon."""
+    cases: Mapping[str, Wording] = field(default_factory=dict, compare=False)
     audience: Audience = Audience.CALLER
     is_passing: bool = False
     """Whether it may end by itself, as after a restart, so that `cluster health --wait` waits for that."""
     without_topics: str = ""
-    """The template for those who may describe the cluster, but not the topics. If empty, they see nothing."""
+    """The whole message for those who may describe the cluster, but not the topics. It can end with `{step}`
+    if that names no topic. If it is empty, they see nothing.
+    """
 
-    def of(self, name: object, *, topics: Iterable[str] = (), **values: object) -> Problem:
-        """Return a finding about the subject `name`. `topics` are all that its name or message can reveal."""
-        finding = self(topic=None, partition=None, group=None, item=name, offsets=None, **values)
-        return Problem(self, finding, tuple(topics), self.is_passing)
+    def of(self, name: object, *cases: str, topics: Iterable[str] = (), **values: object) -> Problem:
+        """Return a finding about the subject `name`, in the wording of these `cases`, applied in order.
+
+        `topics` are all that its name or message can reveal.
+        """
+        template, step = self.template, self.step
+        for each in (self.cases[case] for case in cases):
+            template = template if each.template is None else each.template
+            step = step if each.step is None else each.step
+        worded = replace(self, template=f"{template}; {step}" if step else template)
+        finding = worded(topic=None, partition=None, group=None, item=name, offsets=None, **values)
+        return Problem(
+            self, finding, tuple(topics), self.is_passing, self.without_topics.replace("{step}", step)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +82,7 @@ class Problem:
     finding: Finding
     topics: tuple[str, ...]
     is_passing: bool
+    without_topics: str
 
     @property
     def kind(self) -> str:
@@ -106,8 +132,8 @@ class Problem:
         }
         if is_allowed[kind.audience]:
             return self
-        if cluster and kind.without_topics:
-            reworded = replace(self.finding, kind=replace(kind, template=kind.without_topics))
+        if cluster and self.without_topics:
+            reworded = replace(self.finding, kind=replace(kind, template=self.without_topics))
             return replace(self, finding=reworded, topics=())
         return None
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from streamctl.reports import health_kinds as kinds
+from streamctl.reports.problems import Problem
 from streamctl.text import counted, seconds_text
 from streamkeep_common.queue_pace import rate_text
 
@@ -46,25 +48,22 @@ def is_prolonged(info: QueueInfo) -> bool:
     return info.pace.pausing_ms >= PROLONGED_MS
 
 
-def pace_text(info: QueueInfo) -> str:
-    """Return why the pace makes jobs wait and what can be done, or "" if it does not."""
-    pace, name = info.pace, quote(info.queue)
+def pace_notice(info: QueueInfo) -> Problem | None:
+    """Return why the pace makes jobs wait and what can be done, if it does."""
+    pace, name = info.pace, info.queue
     reason = f" ({pace.pause_reason})" if pace.pause_reason else ""
     if is_prolonged(info):
-        return (
-            f"handlers have kept the queue paused for {seconds_text(pace.pausing_ms / 1_000)}{reason}; "
-            "check the service that they call, and the workers' logs for a job that always pauses it"
-        )
+        return kinds.QUEUE_PAUSING.of(name, length=seconds_text(pace.pausing_ms / 1_000), reason=reason)
     if pace.paused_for_ms:
-        return (
-            f"a handler has paused the queue for another {seconds_text(pace.paused_for_ms / 1_000)}{reason}; "
-            f"`streamctl queue resume {name}` ends that early"
-        )
+        length = seconds_text(pace.paused_for_ms / 1_000)
+        return kinds.QUEUE_PAUSED.of(name, length=length, reason=reason, queue=quote(name))
     if is_limited(info):
-        length = seconds_text(pace.held_back * pace.rate.period_ms / pace.rate.jobs / 1_000)
-        outlook = f", so starting {counted(pace.held_back, 'job')} takes {length}"
-        return (
-            f"the queue is limited to a rate of {rate_of(info)}{'' if info.may_count_gaps else outlook}; "
-            f"`streamctl queue alter {name} --rate` changes that"
+        return kinds.QUEUE_LIMITED.of(
+            name,
+            *(["uncounted"] if info.may_count_gaps else []),
+            rate=rate_of(info),
+            amount=counted(pace.held_back, "job"),
+            length=seconds_text(pace.held_back * pace.rate.period_ms / pace.rate.jobs / 1_000),
+            queue=quote(name),
         )
-    return f"a handler has paused the queue recently{reason}" if pace.held_back else ""
+    return kinds.QUEUE_PAUSED.of(name, "ended", reason=reason) if pace.held_back else None

@@ -7,8 +7,10 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from streamctl.reports import health_kinds as kinds
 from streamctl.reports.denials import first_names
-from streamctl.reports.queue_pace import is_limited, pace_fields, pace_text, rate_of
+from streamctl.reports.problems import Problem
+from streamctl.reports.queue_pace import is_limited, pace_fields, pace_notice, rate_of
 from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
@@ -338,7 +340,7 @@ def findings(view: QueueView) -> Iterator[str]:
     if info.overdue_ms >= OVERDUE_MS:
         yield f"the queue has {overdue_text(info)}"
     if info.awaiting_bucket:
-        yield bucket_text(info)
+        yield bucket_notice(info).problem
     yield from _obstacles(view)
     if info.oldest_lease_ms >= OLD_LEASE_MS:
         yield f"a worker has held a job for {seconds_text(info.oldest_lease_ms / 1_000)}"
@@ -364,19 +366,16 @@ def overdue_text(info: QueueInfo) -> str:
     return f"{counted(info.overdue, 'overdue job')}, up to {seconds_text(info.overdue_ms / 1_000)} late"
 
 
-def bucket_text(info: QueueInfo) -> str:
-    return (
-        f"the bucket is slow or failing, which holds back {counted(info.awaiting_bucket, 'due job')}; "
-        "`streamctl tier status` shows its state"
-    )
+def bucket_notice(info: QueueInfo) -> Problem:
+    return kinds.QUEUE_AWAITS_BUCKET.of(info.queue, amount=counted(info.awaiting_bucket, "due job"))
 
 
 def _obstacles(view: QueueView) -> Iterator[str]:
     info = view.info
     if info.is_paused:
         yield "the queue is paused; `streamctl queue resume` continues it"
-    elif text := pace_text(info):
-        yield text
+    elif notice := pace_notice(info):
+        yield notice.problem
     if info.is_at_limit:
         yield "too many jobs are unfinished, so no new records are read until some finish"
     if not info.members and (info.backlog or info.waiting):

@@ -39,13 +39,17 @@ def mark_fields(broker: BrokerInfo) -> dict[str, object]:
     return {"id": broker.broker_id, "cause": cause, "reason": mark.reason, "since_ms": mark.since_ms}
 
 
-def mark_text(broker: BrokerInfo) -> str:
+def mark_problem(broker: BrokerInfo) -> Problem:
     """Say why a broker is set aside, on which machine, and when it returns."""
-    if broker.set_aside.manual:
-        return f"{SET_ASIDE} by hand, until `streamctl broker take-back {broker.broker_id}`"
     mark, machine = broker.set_aside, broker.address.rpartition(":")[0]
+    if mark.manual:
+        return kinds.BROKER_SET_ASIDE.of(broker.broker_id, "manual")
     hold = seconds_text(mark.hold_ms / 1_000)
-    return f"{SET_ASIDE}: {mark.reason}; it returns once its machine, {machine}, has been well for {hold}"
+    return kinds.BROKER_SET_ASIDE.of(broker.broker_id, reason=mark.reason, machine=machine, hold=hold)
+
+
+def mark_text(broker: BrokerInfo) -> str:
+    return mark_problem(broker).problem
 
 
 async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -> list[Problem]:
@@ -76,13 +80,12 @@ async def _why_fenced(cluster: Cluster, broker: BrokerInfo) -> Problem | None:
         async with asyncio.timeout(ASK_FENCED_S):
             dirs = await cluster.admin.describe_log_dirs(broker.broker_id)
     except AuthenticationFailedError as error:
-        return kinds.BROKER_CUT_OFF.of(name, machine=machine, reason=error.message or error)
+        return kinds.BROKER_CUT_OFF.of(name, "refusing", machine=machine, reason=error.message or error)
     except (StreamkeepError, TimeoutError):
         return None
     if stalled := [each.path for each in dirs if each.state == STALLED]:
         return kinds.DISK_STALLED.of(name, machine=machine, path=stalled[0])
-    reason = "unless it is starting or stopping, it cannot reach the coordinators"
-    return kinds.BROKER_CUT_OFF.of(name, machine=machine, reason=reason)
+    return kinds.BROKER_CUT_OFF.of(name, machine=machine)
 
 
 def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:
@@ -91,7 +94,7 @@ def of_doubts(doubts: Sequence[Doubt]) -> Iterator[Problem]:
 
     kind_of = {DOUBTFUL_DISK: kinds.DISK_DOUBTFUL, ABSENT_BROKER: kinds.BROKER_ABSENT}
     for each in doubts:
-        yield kind_of.get(each.kind, kinds.LINK_DOUBTFUL).of(id_list(each.broker_ids), reason=each.text)
+        yield kind_of.get(each.kind, kinds.LINK_DOUBTFUL).of(id_list(each.broker_ids), report=each.text)
 
 
 class StandIns:
@@ -113,7 +116,11 @@ class StandIns:
         ready = await self._caught_up({topic for each in spared for topic in each.topics})
         return [
             kinds.UNDER_REPLICATED.of(
-                each.name, topics=each.topics, state=f"{each.problem}, which has not caught up"
+                each.name,
+                "set-aside",
+                topics=each.topics,
+                moves=each.value("moves"),
+                brokers=each.value("brokers"),
             )
             if each.health_kind is kinds.REPLICAS_SET_ASIDE and each.name not in ready
             else each

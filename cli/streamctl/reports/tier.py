@@ -45,9 +45,9 @@ def tier_problems(status: TierStatus | StreamkeepError) -> Iterator[Problem]:
         yield kinds.TIER_UNCHECKED.of("bucket", reason=status.message or status)
         return
     if status.is_held:  # which is why every partition waits
-        yield from (kinds.BUCKET_HELD.of("bucket", reason=text) for text in status.bucket_problems)
+        yield from (kinds.BUCKET_HELD.of("bucket", report=text) for text in status.bucket_problems)
         return
-    yield from (kinds.BUCKET_UNUSABLE.of("bucket", reason=text) for text in status.bucket_problems)
+    yield from (kinds.BUCKET_UNUSABLE.of("bucket", report=text) for text in status.bucket_problems)
     if status.sweep_problem:
         yield kinds.SWEEP_FAILING.of("bucket", reason=status.sweep_problem)
     troubled = sorted((each for each in status.partitions if each.has_problem), key=_topic_and_state)

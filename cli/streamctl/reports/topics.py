@@ -160,7 +160,7 @@ def partition_state(partition: PartitionInfo, required_isr: int) -> str:
 
     Returns "ok" if it has neither.
     """
-    return "; ".join([*_replication_problems(partition, required_isr), *_moves(partition)]) or "ok"
+    return "; ".join([*_replication_problems(partition, required_isr), *moves_of(partition)]) or "ok"
 
 
 class Shortfall(StrEnum):
@@ -181,10 +181,10 @@ def shortfall_of(partition: PartitionInfo, required_isr: int) -> Shortfall | Non
 
 def _replication_problems(partition: PartitionInfo, required_isr: int) -> Iterator[str]:
     if shortfall := shortfall_of(partition, required_isr):
-        yield shortfall.value + ("" if partition.leader else _awaited_brokers(partition))
+        yield shortfall.value + ("" if partition.leader else awaited_brokers(partition))
 
 
-def _awaited_brokers(partition: PartitionInfo) -> str:
+def awaited_brokers(partition: PartitionInfo) -> str:
     """Return a suffix such as ", waits for broker 3" for the state of a partition that has no leader.
 
     It names the eligible leader replicas (ELR), or else the last in-sync replicas.
@@ -193,7 +193,7 @@ def _awaited_brokers(partition: PartitionInfo) -> str:
     return f", waits for {brokers_text(brokers)}" if brokers else ""
 
 
-def _moves(partition: PartitionInfo) -> Iterator[str]:
+def moves_of(partition: PartitionInfo) -> Iterator[str]:
     if partition.adding_replicas:
         yield f"adds {id_list(partition.adding_replicas)}"
     if partition.removing_replicas:

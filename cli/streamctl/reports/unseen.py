@@ -86,7 +86,7 @@ def of_connections(role: str, servers: Mapping[int, Settings | StreamkeepError])
     for number, settings in servers.items():
         if not isinstance(settings, StreamkeepError):
             yield from (
-                kinds.CONNECTIONS_NEAR_LIMIT[role].of(number, shortage=each.shortage)
+                kinds.CONNECTIONS_NEAR_LIMIT[role].of(number, report=each.shortage)
                 for each in settings.values()
                 if each.shortage
             )

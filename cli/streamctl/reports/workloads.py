@@ -13,8 +13,8 @@ from streamctl.reports.blocked_topics import blocked_topic_warnings
 from streamctl.reports.denials import may_be_readable, unread_warnings
 from streamctl.reports.mirrors import findings
 from streamctl.reports.problems import EVERY, HealthKind, Problem
-from streamctl.reports.queue_pace import is_limited, is_prolonged, pace_text
-from streamctl.reports.queues import bucket_text, list_queues, overdue_text
+from streamctl.reports.queue_pace import pace_notice
+from streamctl.reports.queues import bucket_notice, list_queues
 from streamctl.reports.schedules import missed_ticks
 from streamctl.reports.stalled_queues import stall_warnings
 from streamctl.text import counted, seconds_text
@@ -153,13 +153,13 @@ def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
         if connector.is_unused:
             yield kinds.CONNECTOR_RUN_FAILED.of(connector.name, reason=why, connector=connector.name)
         else:
-            state = ": ".join(filter(None, (connector.state, why)))
-            yield kinds.CONNECTOR_FAILING.of(connector.name, state=state)
+            cases = ["unassigned"] if connector.state == "unassigned" else [] if why else ["no-error"]
+            yield kinds.CONNECTOR_FAILING.of(connector.name, *cases, state=connector.state, error=why)
     if connector.rejected:
         letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
         yield kinds.CONNECTOR_DEAD_LETTERS.of(connector.name, amount=letters, letters=topic)
     for each in connector.notices.values():
-        yield kinds.CONNECTOR_NOTICE.of(connector.name, text=each.text)
+        yield kinds.CONNECTOR_NOTICE.of(connector.name, report=each.text)
 
 
 def of_queue(info: QueueInfo) -> Iterator[Problem]:
@@ -167,18 +167,18 @@ def of_queue(info: QueueInfo) -> Iterator[Problem]:
         letters = counted(info.dead, "dead letter")
         yield kinds.QUEUE_DEAD_LETTERS.of(info.queue, amount=letters, letters=info.definition.dead_letters)
     if info.overdue_ms >= LATE_MS:
-        yield kinds.QUEUE_OVERDUE.of(info.queue, amount=overdue_text(info))
+        amount, age = counted(info.overdue, "overdue job"), seconds_text(info.overdue_ms / 1_000)
+        yield kinds.QUEUE_OVERDUE.of(info.queue, amount=amount, age=age)
     if info.awaiting_bucket:
-        yield kinds.QUEUE_AWAITS_BUCKET.of(info.queue, reason=bucket_text(info))
+        yield bucket_notice(info)
     if info.is_at_limit:
         yield kinds.QUEUE_AT_LIMIT.of(info.queue)
     elif info.is_near_limit:
         yield kinds.QUEUE_NEAR_LIMIT.of(info.queue)
-    if reason := pace_text(info):
-        paused = kinds.QUEUE_PAUSING if is_prolonged(info) else kinds.QUEUE_PAUSED
-        yield (kinds.QUEUE_LIMITED if is_limited(info) else paused).of(info.queue, reason=reason)
+    if notice := pace_notice(info):
+        yield notice
     if info.problems:
-        yield kinds.QUEUE_FAILING.of(info.queue, reason=info.problems[0])
+        yield kinds.QUEUE_FAILING.of(info.queue, report=info.problems[0])
 
 
 def of_transactions(found: Sequence[OpenTransaction], now_ms: int) -> Iterator[Problem]:

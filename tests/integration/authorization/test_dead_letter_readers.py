@@ -2,10 +2,12 @@
 
 import json
 
+import pytest
+
 from streamctl.cluster import Cluster
 from streamctl.commands.acl.consequences import consequences
 from streamctl.commands.acl.roles import role_acls
-from streamctl.reports.dead_letter_access import access_notices
+from streamctl.reports.dead_letter_access import check_access
 from streamctl.reports.problems import faults
 from streamkeep import Acl, Admin
 from streamkeep._topics.applications import read_as_operator
@@ -25,11 +27,12 @@ from tests.integration.authorization.world import simulated
 
 async def told(world, user="admin"):
     """Return who is named, by the kind and name of what writes the dead letters, and the warnings."""
-    warnings = []
-    cluster = Cluster(client := world.client_of(user), Admin(client), warn=warnings.append)
+    cluster = Cluster(client := world.client_of(user), Admin(client), warn=pytest.fail)
     topics = [each.name for each in await cluster.admin.list_topics()]
-    found = await access_notices(cluster, topics, timeout_s=30)
+    found = await check_access(cluster, topics, timeout_s=30)
     assert not faults(found)
+    warnings = [each.problem for each in found if each.code == "dead-letter-access-unchecked"]
+    found = [each for each in found if each.problem not in warnings]
     assert all("the topic secret" in each.problem for each in found)
     return {(each.kind, each.name): each.problem.partition(" may read")[0] for each in found}, warnings
 

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from streamctl.main import cli
-from streamctl.reports import group_health, workloads
+from streamctl.reports import group_health, health_kinds, workloads
 from streamkeep import blocking, testing
 from streamkeep.errors import UnavailableError
 from tests.support.console import Visitor, fill_queue, running_console, wait_until
@@ -116,7 +116,8 @@ def test_a_check_that_fails_is_a_problem(cluster, monkeypatch, failure):
 
 
 def test_an_uneven_cluster_is_healthy_in_every_form_that_scripts_read(cluster, monkeypatch):
-    monkeypatch.setattr("streamctl.reports.health.imbalances", lambda *_: [("balance", "replicas", "uneven")])
+    uneven = health_kinds.UNEVEN_BROKERS.of("replicas", busiest=1, most="9 replicas", idlest=2, fewest=0)
+    monkeypatch.setattr("streamctl.reports.health.imbalances", lambda *_: [uneven])
     for options in ((), ("--wait",)):
         result = streamctl(cluster, "cluster", "health", *options)
         assert (result.exit_code, result.stdout) == (0, "healthy\n") and "uneven" in result.stderr

@@ -157,7 +157,7 @@ async def _warn_of_shared_machines(cluster: Cluster, name: str) -> None:
         brokers = (await cluster.admin.describe_cluster()).brokers
         topics = await cluster.admin.describe_topics([name]) if siblings(brokers) else []
         if warning := shared_machines(brokers, topics):
-            note(f"Warning: {warning}.")
+            note(f"Warning: {warning.problem}.")
 
 
 def deletion_question(topics: Sequence[TopicListing]) -> str:

@@ -34,7 +34,8 @@ OF_READERS = {
 
 class _Risk(NamedTuple):
     left_ms: float
-    text: str
+    cases: tuple[str, ...]
+    values: dict[str, str]
     setting: str
     reader: Reader
 
@@ -61,8 +62,7 @@ def _risk_notices(readers: Sequence[Reader]) -> list[Problem]:
     found: list[Problem] = []
     for risk in risks:
         lists = shown if risk.reader.name in nearest else whole
-        advice, command = _remedy(risk, lists.get(risk.reader.policy.topic, ()))
-        found.append(_notice(kinds.READER_NEAR_LOSS, risk.reader, f"{risk.text}; {advice}", command))
+        found.append(_risk_notice(risk, lists.get(risk.reader.policy.topic, ())))
     return found
 
 
@@ -85,11 +85,8 @@ def abridged(found: Sequence[Problem]) -> list[Problem]:
     return kept
 
 
-def _notice(kind: HealthKind, reader: Reader, summary: str, command: str = "") -> Problem:
-    quoted = f" `{command}`" if command else ""
-    return kind.of(
-        reader.name, topics=[reader.policy.topic], summary=summary, command=command, quoted_command=quoted
-    )
+def _notice(kind: HealthKind, reader: Reader, cases: Sequence[str], /, **values: object) -> Problem:
+    return kind.of(reader.name, *cases, topics=[reader.policy.topic], source=reader.policy.topic, **values)
 
 
 def _amount(reader: Reader, count: int, noun: str) -> str:
@@ -106,36 +103,29 @@ def _past_losses(readers: Sequence[Reader]) -> Iterator[Problem]:
     readers = [each for each in readers if not each.policy.is_mirror]
     overtaken = set()
     for reader in readers:
-        if text := _loss(reader):
+        if notice := _loss(reader):
             overtaken.add(reader.policy.topic)
-            cause = "; a filling disk has ended the waiting" if _given_up_ago_ms(reader) is not None else ""
-            command = "" if reader.is_named or reader.kind != "group" else release_command(reader)
-            advice = "; start it, or if it is no longer used, run" if command else ""
-            yield _notice(kinds.READER_OVERTAKEN, reader, f"{text}{cause}{advice}", command)
+            yield notice
     for topic, reader in {each.policy.topic: each for each in readers}.items():
         if topic not in overtaken and (ago_ms := _given_up_ago_ms(reader)) is not None:
-            summary = (
-                f"of topic {topic} may have lost unread records {seconds_text(ago_ms / 1_000)} ago, because "
-                "a disk was filling; make room on it"
-            )
-            yield kinds.READER_OVERTAKEN.of(
-                EVERY, topics=[topic], summary=summary, command="", quoted_command=""
-            )
+            age = seconds_text(ago_ms / 1_000)
+            yield kinds.READER_OVERTAKEN.of(EVERY, "filling-disk", topics=[topic], source=topic, age=age)
 
 
-def _loss(reader: Reader) -> str:
-    topic = reader.policy.topic
+def _loss(reader: Reader) -> Problem | None:
     if missed := sum(reader.missed().values()):
-        return f"has lost up to {counted(missed, 'record')} of topic {topic}, deleted before it read them"
-    if reader.has_missed_jobs():
-        return (
-            f"has lost {counted(reader.expired, 'record')} of topic {topic}, deleted before it finished them"
-        )
-    if reader.may_have_missed_tombstones():
-        return (
-            f"may have missed deletions of topic {topic}, whose tombstones were removed before it read them"
-        )
-    return ""
+        cases = []
+    elif reader.has_missed_jobs():
+        cases, missed = ["jobs"], reader.expired
+    elif reader.may_have_missed_tombstones():
+        cases = ["tombstones"]
+    else:
+        return None
+    cause = "; a filling disk has ended the waiting" if _given_up_ago_ms(reader) is not None else ""
+    command = "" if reader.is_named or reader.kind != "group" else release_command(reader)
+    cases += ["unused"] if command else []
+    amount = counted(missed, "record")
+    return _notice(kinds.READER_OVERTAKEN, reader, cases, amount=amount, cause=cause, command=command)
 
 
 def _given_up_ago_ms(reader: Reader) -> int | None:
@@ -150,28 +140,23 @@ def _failover_risks(readers: Sequence[Reader]) -> Iterator[Problem]:
     """Yield the readers whose records a follower no longer has. No setting brings those back to it."""
     for reader in readers:
         for broker, count in reader.lacking_on_followers().most_common(1):
-            summary = (
-                f"loses up to {counted(count, 'unread record')} of topic {reader.policy.topic} if broker "
-                f"{broker} takes over, whose filling disk has given them up; let it catch up before you "
-                "restart a broker"
-            )
-            yield _notice(kinds.READER_NEAR_LOSS, reader, summary)
+            amount = counted(count, "unread record")
+            yield _notice(kinds.READER_NEAR_LOSS, reader, ["failover"], amount=amount, broker=broker)
 
 
 def _risks(reader: Reader) -> Iterator[_Risk]:
     """Yield one risk for all that `retain_for` would end, and one for the size cap, which it would not."""
     policy, noun = reader.policy, "unread record" if reader.kind == "group" else "unfinished record"
-    opening = f"has {_amount(reader, reader.unread_count(), noun)} in topic {policy.topic}"
+    amount = _amount(reader, reader.unread_count(), noun)
     if not reader.is_named and (losses := sorted(_near_losses(reader))):
         left_ms, _, setting = losses[0]
-        yield _Risk(left_ms, ", and ".join([opening, *(text for _, text, _ in losses)]), setting, reader)
+        values = {"amount": amount, "losses": ", and ".join(text for _, text, _ in losses)}
+        yield _Risk(left_ms, (), values, setting, reader)
     largest = max(reader.sizes(reader.unread()), default=0)
     if reader.offsets and policy.size_bytes is not None and largest > policy.size_bytes * WARNING_RATIO:
-        text = (
-            f"{opening}, about {size_text(largest)} in one partition, and retention_bytes deletes "
-            f"beyond {exact_size_text(policy.size_bytes)} without waiting for any reader"
-        )
-        yield _Risk(0 if largest >= policy.size_bytes else math.inf, text, "retention_bytes", reader)
+        values = {"amount": amount, "size": size_text(largest), "limit": exact_size_text(policy.size_bytes)}
+        left = 0 if largest >= policy.size_bytes else math.inf
+        yield _Risk(left, ("size",), values, "retention_bytes", reader)
 
 
 def _near_losses(reader: Reader) -> Iterator[tuple[int, str, str]]:
@@ -189,17 +174,22 @@ def _near_losses(reader: Reader) -> Iterator[tuple[int, str, str]]:
             yield left_ms, f"{events[setting]} {when}{cause}", setting
 
 
-def _remedy(risk: _Risk, names: Sequence[str]) -> tuple[str, str]:
-    """Return advice, and the command that completes it, if any. `names` is the new `retain_for`."""
-    policy, advice = risk.reader.policy, "to keep them, run"
-    if policy.is_mirror:
-        return f"the topic is a mirror, so raise its {risk.setting} in the source cluster", ""
+def _risk_notice(risk: _Risk, names: Sequence[str]) -> Problem:
+    """`names` is the new `retain_for` of the reader's topic."""
+    kind, reader = kinds.READER_NEAR_LOSS, risk.reader
+    if reader.policy.is_mirror:
+        return _notice(kind, reader, [*risk.cases, "mirror"], setting=risk.setting, **risk.values)
+    return _notice(kind, reader, risk.cases, command=_keeping_command(risk, names), **risk.values)
+
+
+def _keeping_command(risk: _Risk, names: Sequence[str]) -> str:
+    policy = risk.reader.policy
     if risk.setting != "retention_bytes" and risk.reader.name in names:
-        return advice, alter_command(policy.topic, RETAIN_FOR, ",".join(names))
+        return alter_command(policy.topic, RETAIN_FOR, ",".join(names))
     limit = "-1"
     if risk.setting == "delete_retention_ms":  # It has no value for "forever".
         limit = duration_text((risk.reader.ages | risk.reader.waits)[risk.setting].limit_ms + _MONTH_MS)
-    return advice, alter_command(policy.topic, risk.setting, limit)
+    return alter_command(policy.topic, risk.setting, limit)
 
 
 def _lists(risks: Sequence[_Risk]) -> dict[str, tuple[str, ...]]:
@@ -243,7 +233,7 @@ def release_command(reader: Reader) -> str:
 
 
 def _holding(reader: Reader) -> Problem | None:
-    topic, held = reader.policy.topic, reader.held()
+    kind, held = kinds.READER_KEEPS_RECORDS, reader.held()
     amount = _amount(reader, sum(held.values()), "record")
     if "retention_ms" in reader.ages:
         amount += f" (about {size_text(sum(reader.sizes(held)))})"
@@ -252,20 +242,13 @@ def _holding(reader: Reader) -> Problem | None:
     if reader.is_named and not reader.offsets:
         lack = "has no offsets there" if reader.kind else "matches no group"
         so_far = f", so far {amount} beyond retention" if held else ""
-        text = (
-            f"is in retain_for of topic {topic}, but {lack}, and so keeps every record{so_far}; "
-            "start that reader, or correct the name"
-        )
-        return _notice(kinds.READER_KEEPS_RECORDS, reader, text)
+        return _notice(kind, reader, ["absent"], lack=lack, so_far=so_far)
     if not held:
         return None
     limit = "" if reader.is_named else f" for up to {WAIT_MS // 86_400_000} days"
-    text = f"keeps {amount} of topic {topic}{limit} beyond retention, until it finishes them"
     if reader.policy.is_mirror:
-        return _notice(kinds.READER_KEEPS_RECORDS, reader, f"{text} in the source cluster")
-    return _notice(
-        kinds.READER_KEEPS_RECORDS, reader, f"{text}; to give them up, run", release_command(reader)
-    )
+        return _notice(kind, reader, ["mirror"], amount=amount, limit=limit)
+    return _notice(kind, reader, [], amount=amount, limit=limit, command=release_command(reader))
 
 
 def holder_fields(reader: Reader) -> dict[str, Cell]:

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from streamctl.reports import health_kinds as kinds
-from streamctl.reports.problems import Audience, HealthKind, health_fields
+from streamctl.reports.problems import RELAYED, Audience, HealthKind, Wording, health_fields
 from tests.support.source import ROOT
 
 KINDS = [
@@ -39,7 +39,7 @@ def test_a_user_without_rights_sees_only_that_brokers_are_fenced():
 
 
 def test_the_wording_does_not_decide_who_sees_a_finding():
-    found = kinds.CONNECTIONS_NEAR_LIMIT["broker"].of(1, shortage="fenced-off holds 9")
+    found = kinds.CONNECTIONS_NEAR_LIMIT["broker"].of(1, report="fenced-off holds 9")
     assert found.as_seen_with(topics=(), cluster=False) is None
 
 
@@ -47,3 +47,17 @@ def test_the_wording_does_not_decide_who_sees_a_finding():
 def test_a_finding_that_omits_its_audience_or_its_topics_is_withheld(audience):
     kind = HealthKind("new", kinds.Severity.NOTICE, "secret", category="broker", audience=audience)
     assert kind.of(1).as_seen_with(topics={"orders"}, cluster=True) is None
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=lambda each: each.code)
+def test_a_kind_words_its_own_sentence_unless_it_relays_that_of_its_source(kind):
+    assert kind.template == RELAYED or not re.fullmatch(r"(\{\w+\})+", kind.template)
+
+
+def test_cases_replace_the_sentence_or_the_step_in_their_order():
+    cases = {"other": Wording(template="b {n}"), "hopeless": Wording(step="")}
+    kind = HealthKind(
+        "new", kinds.Severity.NOTICE, "a {n}", category="broker", step="mend {item}", cases=cases
+    )
+    chosen = [(), ("other",), ("other", "hopeless")]
+    assert [kind.of(7, *each, n=1).problem for each in chosen] == ["a 1; mend 7", "b 1; mend 7", "b 1"]

@@ -13,7 +13,7 @@ from streamkeep.admin.tier_status import TierStatus
 
 NOTICE = kinds.QUEUE_NEAR_LIMIT.of("mails")
 WARNING = kinds.QUEUE_AT_LIMIT.of("reports")
-PROBLEM = kinds.QUEUE_FAILING.of("reports", reason="broken")
+PROBLEM = kinds.QUEUE_FAILING.of("reports", report="broken")
 
 
 @pytest.fixture

@@ -297,6 +297,6 @@ def test_a_notice_about_a_server_is_no_fault():
         [],
         [],
         {},
-        unseen=[CONNECTIONS_NEAR_LIMIT["broker"].of(1, shortage="is near a limit")],
+        unseen=[CONNECTIONS_NEAR_LIMIT["broker"].of(1, report="is near a limit")],
     )
     assert [each.tone for each in findings(Summarizer().add(Reading(0, state, {})))] == ["idle"]
