@@ -103,6 +103,9 @@ class ServerPlan:
             if self.hosts.advertised != self.hosts.listen:
                 settings[KAFKA_ADVERTISED] = f"{self.hosts.advertised}:{self.kafka_port}"
         if self.outside_port is not None:
+            # Whoever asks for other hosts without securing the cluster admits anyone. The settings of a
+            # secured one come later, and replace this.
+            settings["authentication"] = "anonymous"
             settings["listeners.outside.listen"] = f"{self.hosts.listen}:{self.outside_port}"
             settings[OUTSIDE_ADVERTISED] = f"{self.hosts.advertised}:{self.outside_port}"
         if self.outside_record_port:

@@ -13,7 +13,7 @@ x-server: &server
 
 x-coordinator: &coordinator
   <<: *server
-  command: [coordinator, --initial-members, "1@coordinator-1:7101,2@coordinator-2:7101,3@coordinator-3:7101"]
+  command: [coordinator, --authentication, anonymous, --initial-members, "1@coordinator-1:7101,2@coordinator-2:7101,3@coordinator-3:7101"]
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, streamctl, quorum, status, --bootstrap, "localhost:7101"]
@@ -24,7 +24,7 @@ x-coordinator: &coordinator
 
 x-broker: &broker
   <<: *server
-  command: [broker, --coordinators, "coordinator-1:7101,coordinator-2:7101,coordinator-3:7101"]
+  command: [broker, --authentication, anonymous, --coordinators, "coordinator-1:7101,coordinator-2:7101,coordinator-3:7101"]
   stop_grace_period: 60s
   # The same question as Kubernetes' readiness probe.
   healthcheck:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -24,8 +23,6 @@ from streamkeep_common.seams.network import ANONYMOUS, StreamHandler, UnaryHandl
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings.authorization import AuthorizationSettings
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest
-
-_logger = logging.getLogger(__name__)
 
 
 class AccessControl:
@@ -63,8 +60,6 @@ class AccessControl:
                 "authorizer=acl needs broker_principals and coordinator_principals; without them, servers "
                 "would deny each other's requests"
             )
-        if not self.is_enforcing and (settings.super_users or settings.mechanisms != ["anonymous"]):
-            _logger.warning("authorizer=off: ACLs are ignored, and every accepted client may do everything")
         if settings.audit_log:
             self._audit.file = AuditFile(Path(settings.audit_log).absolute(), self._disk, self._workers)
 

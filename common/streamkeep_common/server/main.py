@@ -27,7 +27,7 @@ from streamkeep_common.seams.tls.files import Tls
 from streamkeep_common.server import logs, process
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import Loaded, Origin, SettingsTable, load
-from streamkeep_common.settings.listeners import ListenerSettings
+from streamkeep_common.settings.listeners import ListenerSettings, check_access_is_stated
 
 _logger = logging.getLogger(__name__)
 
@@ -148,6 +148,7 @@ def _configure(
     try:
         texts, origins, warnings = _load_settings(table, sys.argv[1:], os.environ)
         settings = typed_settings(texts)
+        check_access_is_stated(table, settings.all_listeners, texts)
     except StreamkeepError as error:
         _refuse(table, error)
     if "--check" in sys.argv[1:]:

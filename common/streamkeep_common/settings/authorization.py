@@ -15,7 +15,8 @@ AUTHORIZATION: tuple[Entry, ...] = (
         Choice(("off", "acl")),
         "off",
         "`acl` denies every operation that no rule allows. `off` lets every accepted client do everything. "
-        "Use the same value on all servers.",
+        "A server with a listener that requires logins does not start without this setting. Use the same "
+        "value on all servers.",
     ),
     ("super_users", Principals(), "", "The principals to which ACLs do not apply."),
     (

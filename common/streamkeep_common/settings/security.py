@@ -100,7 +100,8 @@ LISTENER_SECURITY: tuple[Entry, ...] = (
         Words(("certificate", "scram", "oidc", "anonymous")),
         "anonymous",
         "The accepted authentication mechanisms, in any combination. `anonymous` accepts clients without "
-        "credentials.",
+        "credentials. The default applies only on loopback: a server that listens on another address does "
+        "not start without this setting.",
     ),
     (
         "certificate_principal",

@@ -26,6 +26,8 @@
   "oidc_jwks_token_file" "/var/run/secrets/kubernetes.io/serviceaccount/token") -}}
 {{- end -}}
 {{- end }}{{ end -}}
+{{- else -}}
+{{- $_ := set $settings "authentication" "anonymous" -}}
 {{- end -}}
 {{- $given := include "streamkeep.texts" (get $values (print $role "s")).settings | fromJson -}}
 {{- mergeOverwrite $settings $given | toJson -}}
