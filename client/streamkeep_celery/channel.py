@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import logging
 import os
+import time
 import uuid
 from collections import defaultdict
 from collections.abc import Callable
@@ -12,17 +13,21 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from amqp.protocol import queue_declare_ok_t
+from kombu.exceptions import OperationalError
 from kombu.transport import base
 
 from streamkeep.blocking import QueueConsumer
 from streamkeep.errors import AuthorizationFailedError, UnknownTopicError
 from streamkeep_celery import envelopes
+from streamkeep_celery.arguments import check_arguments
 from streamkeep_celery.cluster import Cluster
-from streamkeep_celery.declarations import Declarations, not_found
+from streamkeep_celery.deadlines import within
+from streamkeep_celery.declarations import Declarations, Declared, not_found
 from streamkeep_celery.doorbell import Doorbell
 from streamkeep_celery.envelopes import Envelope
 from streamkeep_celery.errors import ClusterUnavailableError, RefusedError, as_kombu_errors
 from streamkeep_celery.intake import Intake, Lane, Outcome, Task, opened, store_outcomes
+from streamkeep_celery.letters import Letter
 from streamkeep_celery.mailboxes import Mailbox
 from streamkeep_celery.publishing import publish, warn_of_priorities
 
@@ -83,11 +88,11 @@ class Channel(base.StdChannel):
     # --- exchanges and queues ---
 
     @as_kombu_errors()
-    def exchange_declare(self, exchange: str, type: str = "", *, passive: bool = False, **_: Any) -> None:  # noqa: A002
+    def exchange_declare(self, exchange: str, type: str = "", *, passive: bool = False, **flags: Any) -> None:  # noqa: A002
         if passive:
             self._declarations.check_exchange(exchange)
         else:
-            self._declarations.declare_exchange(exchange, type or "direct")
+            self._declarations.declare_exchange(exchange, type or "direct", flags.get("arguments"))
 
     @as_kombu_errors()
     def exchange_delete(self, exchange: str, **_: Any) -> None:
@@ -97,18 +102,19 @@ class Channel(base.StdChannel):
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> dict[str, Any]:
         if options.get("max_priority") or arguments.get("x-max-priority"):
             warn_of_priorities()
-        return arguments
+        prepared: dict[str, Any] = base.to_rabbitmq_queue_arguments(arguments, **options)
+        return prepared
 
     @as_kombu_errors()
     def queue_declare(self, queue: str = "", *, passive: bool = False, **flags: Any) -> Any:
-        """Only a passive declaration counts the queue's messages and consumers."""
         if passive:
             return queue_declare_ok_t(queue, *self._count(queue))
         queue = queue or f"amq.gen-{uuid.uuid4()}"
         is_temporary = bool(flags.get("auto_delete") or flags.get("exclusive"))
-        self._declarations.declare_queue(queue, is_temporary=is_temporary)
-        return queue_declare_ok_t(queue, 0, 0)
+        self._declarations.declare_queue(queue, flags.get("arguments"), is_temporary=is_temporary)
+        return Declared(queue, partial(self._count, queue))
 
+    @as_kombu_errors()
     def _count(self, queue: str) -> tuple[int, int]:
         if (mailbox := self._declarations.mailbox(queue)) is not None:
             return len(mailbox), 0
@@ -171,9 +177,14 @@ class Channel(base.StdChannel):
         cluster = self._cluster
         if cluster.pid != os.getpid():  # The program has kept a producer across a fork.
             cluster = Cluster.of(cluster.options)
-        elif reply_to := properties.get("reply_to"):
-            self._declarations.mailbox(reply_to)  # It must be open before the reply can come.
-        publish(cluster, message, exchange, routing_key, is_mandatory=bool(flags.get("mandatory")))
+        if reply_to := properties.get("reply_to"):
+            cluster.feeds.keep_results(reply_to)
+        is_mandatory = bool(flags.get("mandatory"))
+        send = partial(publish, cluster, message, exchange, routing_key, is_mandatory=is_mandatory)
+        if timeouts_s := [each for each in (flags.get("timeout"), flags.get("confirm_timeout")) if each]:
+            _send_within(min(timeouts_s), send)
+        else:
+            send()
 
     # --- consuming ---
 
@@ -182,8 +193,9 @@ class Channel(base.StdChannel):
 
     @as_kombu_errors()
     def basic_consume(
-        self, queue: str, *, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **_: Any
+        self, queue: str, *, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **flags: Any
     ) -> str:
+        check_arguments(f"the consumer of queue {queue!r}", flags.get("arguments"))
         source: Mailbox | Lane | None = self._declarations.mailbox(queue)
         if isinstance(source, Mailbox):
             source.on_change = self._ring
@@ -210,8 +222,11 @@ class Channel(base.StdChannel):
         if queue not in self._getters:
             self._getters[queue] = self._cluster.join(queue)
         while jobs := self._getters[queue].take(1, timeout_ms=100):
-            if (task := opened(self._cluster, jobs[0])) is not None:
+            if (task := opened(self._cluster, jobs[0])) is None:
+                continue
+            if not self._has_expired(queue, task.envelope, task.job.timestamp_ms):
                 return self._from_task(task, partial(_settle_now, task), needs_ack=not no_ack)
+            _settle_now(task, "ack")
         return None
 
     def next_from_mailboxes(self) -> Callable[[], None] | None:
@@ -226,11 +241,21 @@ class Channel(base.StdChannel):
     def next_from_queues(self) -> Callable[[], None] | None:
         """Return a function that delivers the next task, if one has arrived and there is room for it."""
         _raise_failure(self._intake.failure)
-        if (found := self._intake.next_task()) is None:
-            return None
-        lane, task = found
-        consumer, settle = self._consumers[lane.tag], partial(self._intake.finish, lane, task.job)
-        return partial(consumer.callback, self._from_task(task, settle, needs_ack=consumer.needs_ack))
+        while (found := self._intake.next_task()) is not None:
+            lane, task = found
+            consumer, settle = self._consumers[lane.tag], partial(self._intake.finish, lane, task.job)
+            if not self._has_expired(consumer.queue, task.envelope, task.job.timestamp_ms):
+                return partial(consumer.callback, self._from_task(task, settle, needs_ack=consumer.needs_ack))
+            settle("ack")
+        return None
+
+    def _has_expired(self, queue: str, envelope: Envelope, sent_ms: int) -> bool:
+        now_ms = time.time() * 1_000  # noqa: TID251 - a record's timestamp is from the wall clock
+        if expired := envelopes.has_expired(
+            envelope, sent_ms, now_ms, self._cluster.bindings.ttls_ms.get(queue)
+        ):
+            _logger.info("a message of queue '%s' has expired, and is dropped", queue)
+        return expired
 
     def _from_task(self, task: Task, settle: Settle, *, needs_ack: bool) -> Any:
         if task.revoked_id is not None:
@@ -240,13 +265,14 @@ class Channel(base.StdChannel):
         return self._message(task.envelope, settle, needs_ack=needs_ack)
 
     def _from_mailbox(self, mailbox: Mailbox, *, needs_ack: bool) -> Any:
-        while (value := mailbox.get()) is not None:
+        while (letter := mailbox.get()) is not None:
             try:
-                envelope = envelopes.decode(value)
+                envelope = envelopes.decode(letter.value)
             except ValueError as error:
                 _logger.warning("a record for queue '%s' is skipped: %s", mailbox.queue, error)
-            else:
-                return self._message(envelope, partial(_settle_in, mailbox, value), needs_ack=needs_ack)
+                continue
+            if not self._has_expired(mailbox.queue, envelope, letter.sent_ms):
+                return self._message(envelope, partial(_settle_in, mailbox, letter), needs_ack=needs_ack)
         return None
 
     def _message(self, envelope: Envelope, settle: Settle, *, needs_ack: bool) -> Any:
@@ -293,13 +319,22 @@ class Channel(base.StdChannel):
                 settle(outcome)
 
 
+def _send_within(timeout_s: float, send: Callable[[], None]) -> None:
+    try:
+        within(timeout_s, send)
+    except TimeoutError as error:  # kombu would send a copy after a connection error.
+        raise OperationalError(
+            f"the message was not acknowledged within its timeout of {timeout_s} s; it may still be stored"
+        ) from error
+
+
 def _settle_now(task: Task, outcome: Outcome) -> None:
     store_outcomes([(outcome, task.job)])
 
 
-def _settle_in(mailbox: Mailbox, value: bytes, outcome: Outcome) -> None:
+def _settle_in(mailbox: Mailbox, letter: Letter, outcome: Outcome) -> None:
     if outcome in ("retry", "release"):
-        mailbox.put(value, at_front=True)
+        mailbox.put(letter, at_front=True)
 
 
 def _raise_failure(failure: Exception | None) -> None:

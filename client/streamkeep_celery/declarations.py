@@ -1,29 +1,51 @@
 """The exchanges and queues that one connection has declared.
 
-Declaring a work queue asks nothing of the cluster. Its topic is created by the first task or worker.
+Declaring a work queue stores only its bindings. Its topic is created by the first task or worker.
 """
 
 from __future__ import annotations
 
+import os
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from typing import Any
+
 from kombu.exceptions import ChannelError
 
+from streamkeep_celery.arguments import EXPIRES, MESSAGE_TTL, check_arguments, message_ttl_ms
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.errors import RefusedError
 from streamkeep_celery.mailboxes import Mailbox
 from streamkeep_celery.names import OwnTopic
-from streamkeep_celery.routes import EXCHANGE_TYPES, Binding, is_for_mailbox, topics_for
+from streamkeep_celery.routes import (
+    EXCHANGE_TYPES,
+    Binding,
+    is_for_mailbox,
+    is_for_monitoring,
+    is_for_results,
+    topics_for,
+)
 
 
 class Declarations:
     """Knows which of a connection's queues are mailboxes. Its methods raise the SDK's errors."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+        self._first_cluster = cluster
         self._exchange_types: dict[str, str] = {}
         self._is_temporary: dict[str, bool] = {}
         self._mailboxes: dict[str, Mailbox] = {}
 
-    def declare_exchange(self, exchange: str, exchange_type: str) -> None:
+    @property
+    def _cluster(self) -> Cluster:
+        """A program may keep a producer across a fork."""
+        first = self._first_cluster
+        return first if first.pid == os.getpid() else Cluster.of(first.options)
+
+    def declare_exchange(
+        self, exchange: str, exchange_type: str, arguments: Mapping[str, Any] | None
+    ) -> None:
+        check_arguments(f"exchange {exchange!r}", arguments)
         if exchange_type not in EXCHANGE_TYPES:
             raise RefusedError(
                 f"exchange {exchange!r} has the type {exchange_type!r}, but Streamkeep routes only by the "
@@ -39,8 +61,17 @@ class Declarations:
         self._exchange_types.pop(exchange, None)
         self._cluster.bindings.remove(self._bindings_of_exchange(exchange))
 
-    def declare_queue(self, queue: str, *, is_temporary: bool) -> None:
+    def declare_queue(self, queue: str, arguments: Mapping[str, Any] | None, *, is_temporary: bool) -> None:
+        # A queue that ends with its last consumer needs no expiry.
+        honoured = [MESSAGE_TTL, EXPIRES] if is_temporary or is_for_monitoring(queue) else [MESSAGE_TTL]
+        check_arguments(f"queue {queue!r}", arguments, *honoured)
+        if is_temporary and is_for_results(queue):
+            self._cluster.feeds.expect_results(queue)
+            return
         self._is_temporary[queue] = is_temporary
+        # As on Redis, a busy worker or monitor still gets its commands and events.
+        if (ttl_ms := message_ttl_ms(queue, arguments)) is not None and not is_for_monitoring(queue):
+            self._cluster.bindings.ttls_ms[queue] = ttl_ms
 
     def has_queue(self, queue: str) -> bool:
         return queue in self._is_temporary
@@ -69,8 +100,8 @@ class Declarations:
         """Return the queue's mailbox, or None for a work queue."""
         if queue in self._mailboxes:
             return self._mailboxes[queue]
-        if self._is_temporary.get(queue) and not self._cluster.bindings.of_queue(queue):
-            return self._cluster.feeds.for_replies(queue)
+        if is_for_results(queue) and not self.has_queue(queue) and not self._cluster.bindings.of_queue(queue):
+            return self._cluster.feeds.results(queue)
         return None
 
     def delete_queue(self, queue: str) -> int:
@@ -83,6 +114,7 @@ class Declarations:
             count = self._cluster.topics.purge(queue)
             self._cluster.bindings.remove(self._bindings_of_queue(queue))
         self._is_temporary.pop(queue, None)
+        self._cluster.bindings.ttls_ms.pop(queue, None)
         return count
 
     def close_mailbox(self, queue: str) -> None:
@@ -99,6 +131,30 @@ class Declarations:
 
     def _bindings_of_queue(self, queue: str) -> list[Binding]:
         return [each for each in self._cluster.bindings.known() if each.queue == queue]
+
+
+class Declared(Sequence[Any]):
+    """AMQP's answer to a declaration: the queue's name, and the numbers of its messages and consumers.
+
+    It counts only when it is asked to, because that takes requests and a right that most callers lack.
+    """
+
+    def __init__(self, queue: str, count: Callable[[], tuple[int, int]]) -> None:
+        self.queue, self._count = queue, cache(count)
+
+    @property
+    def message_count(self) -> int:
+        return self._count()[0]
+
+    @property
+    def consumer_count(self) -> int:
+        return self._count()[1]
+
+    def __getitem__(self, index: Any) -> Any:
+        return self.queue if index == 0 else (self.queue, *self._count())[index]
+
+    def __len__(self) -> int:
+        return 3
 
 
 def not_found(kind: str, name: str) -> Exception:

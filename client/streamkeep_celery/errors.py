@@ -24,6 +24,10 @@ class UnroutableError(RefusedError):
     """No queue is bound to the task's exchange and routing key, so the task was not sent."""
 
 
+class MessageTooLargeError(RefusedError):
+    """Even when it is compressed, the message does not fit into a record."""
+
+
 @contextmanager
 def as_kombu_errors() -> Iterator[None]:
     """Turn the SDK's errors into the transport's."""

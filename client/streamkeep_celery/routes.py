@@ -6,6 +6,7 @@ last only as long. They are called mailboxes here, and get their messages from a
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from streamkeep_celery.names import OwnTopic
@@ -15,6 +16,10 @@ EVENTS_EXCHANGE = "celeryev"
 _CONTROL_ENDING = ".pidbox"
 _REPLY_BEGINNING = "reply."
 _WORKER_EVENTS = "worker."
+_DIRECT_EXCHANGE, _DIRECT_ENDING = "C.dq2", ".dq2"
+"""With `worker_direct`, each worker has a queue that is named after it, and bound to this exchange."""
+_NAME_OF_A_THREAD = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-3[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
+"""kombu's `oid_from` returns a UUID of version 3. Random names have version 4."""
 
 
 class Binding(NamedTuple):
@@ -59,11 +64,31 @@ def is_command(exchange: str) -> bool:
     return builtin_topic(exchange, "") is OwnTopic.CONTROL
 
 
+def is_for_results(queue: str) -> bool:
+    """Return whether `rpc://` would give this name to the queue of a calling thread."""
+    return _NAME_OF_A_THREAD.fullmatch(queue) is not None
+
+
+def is_for_monitoring(queue: str) -> bool:
+    """Return whether this is one of Celery's queues for commands, their answers, or events."""
+    return queue.endswith(_CONTROL_ENDING) or queue.startswith(f"{EVENTS_EXCHANGE}.")
+
+
+def is_worker_direct(queue: str) -> bool:
+    return queue.endswith(_DIRECT_ENDING) and "@" in queue
+
+
+def implied_binding(exchange: str, routing_key: str) -> Binding | None:
+    """Return the route to a worker's own queue, which holds even while that worker is being replaced."""
+    if exchange == _DIRECT_EXCHANGE and is_worker_direct(queue := routing_key + _DIRECT_ENDING):
+        return Binding(exchange, "direct", routing_key, queue)
+    return None
+
+
 def is_for_mailbox(queue: str, exchange: str, exchange_type: str, *, is_temporary: bool) -> bool:
     """Return whether this binding makes its queue a mailbox.
 
-    Other temporary queues, such as those of `worker_direct`, are work queues, because they get tasks that
-    must wait for a worker.
+    Other temporary queues are work queues, because their messages must wait for a consumer.
     """
     if builtin_topic(exchange, "") is not None:
         return True

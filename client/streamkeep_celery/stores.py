@@ -11,13 +11,16 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from streamkeep.blocking import Client, Consumer, Record
-from streamkeep.errors import AuthorizationFailedError
+from streamkeep.errors import AuthorizationFailedError, StreamkeepError
+from streamkeep_celery.deadlines import within
+from streamkeep_celery.errors import RefusedError
 from streamkeep_celery.names import OwnTopic
 from streamkeep_celery.revocations import Revocations
-from streamkeep_celery.routes import Binding
+from streamkeep_celery.routes import Binding, implied_binding
 from streamkeep_celery.topics import Topics
 
 FETCH_BUFFER_BYTES = 1024 * 1024
+LOOKUP_TIMEOUT_S = 2.0
 REVOCATIONS_AGE_S = 5.0
 """How old a worker's copy may be. It hears of later revocations through Celery's own command."""
 
@@ -73,19 +76,59 @@ class Bindings(_Copy):
 
     def __init__(self, client: Client, topics: Topics) -> None:
         super().__init__(client, topics, OwnTopic.BINDINGS)
+        self.ttls_ms: dict[str, int] = {}
+        """The `message_ttl` of the queues that this process has declared with one."""
         self._declared: dict[Binding, None] = {}
         self._stored: set[Binding] = set()
         self._refused: set[Binding] = set()
+        self._private: set[Binding] = set()
+        """The declared bindings that this client may not store."""
 
     def declare(self, binding: Binding) -> None:
-        """Use the binding in this process. It is stored only once it routes a task or is consumed from."""
+        """Store the binding, so that all senders use it. Without the rights, only this process does."""
         self._declared[binding] = None
+        if binding in self._private or binding == implied_binding(binding.exchange, binding.pattern):
+            return
+        try:
+            if not self._is_known_to_be_stored(binding):
+                self._write([binding])
+        except (AuthorizationFailedError, RefusedError) as error:
+            self._private.add(binding)
+            # Every caller declares the direct binding of its queue, although it sends to the queue's name.
+            _logger.log(
+                logging.INFO if binding.exchange_type == "direct" else logging.WARNING,
+                "other senders to exchange '%s' miss queue '%s' until a worker declares it, because this "
+                "client may not store its binding: %s",
+                binding.exchange,
+                binding.queue,
+                error,
+            )
+
+    def _is_known_to_be_stored(self, binding: Binding) -> bool:
+        """An outage is no error here: writing does no harm, and waits as long as sending a task does."""
+
+        def look_up() -> bool:
+            with self._lock:
+                self._catch_up(0)
+                return binding in self._stored
+
+        try:
+            return within(LOOKUP_TIMEOUT_S, look_up)
+        except TimeoutError:
+            return False
+        except StreamkeepError as error:
+            if error.retriable:
+                return False
+            raise
 
     def of_queue(self, queue: str) -> list[Binding]:
         return [each for each in list(self._declared) if each.queue == queue]
 
     def matching(self, exchange: str, routing_key: str, *, max_age_s: float) -> list[Binding]:
-        return [each for each in self.known(max_age_s=max_age_s) if each.matches(exchange, routing_key)]
+        known = self.known(max_age_s=max_age_s)
+        if (implied := implied_binding(exchange, routing_key)) is not None:
+            known.add(implied)
+        return [each for each in known if each.matches(exchange, routing_key)]
 
     def known(self, *, max_age_s: float = 0) -> set[Binding]:
         with self._lock:
@@ -97,13 +140,21 @@ class Bindings(_Copy):
             self._catch_up(0)
             missing = [each for each in bindings if each not in self._stored]
         if missing:
-            self._topics.send_records(self._own, {json.dumps(each).encode(): b"" for each in missing})
+            self._write(missing)
+
+    def _write(self, bindings: list[Binding]) -> None:
+        self._topics.send_records(self._own, {json.dumps(each).encode(): b"" for each in bindings})
 
     def share(self, bindings: Iterable[Binding]) -> None:
         """Store the bindings that route a task, because its worker sends each retry by the same route."""
-        if not (
-            unshared := [each for each in bindings if each not in self._stored and each not in self._refused]
-        ):
+        unshared = [
+            each
+            for each in bindings
+            if each not in self._stored
+            and each not in self._refused
+            and each != implied_binding(each.exchange, each.pattern)
+        ]
+        if not unshared:
             return
         try:
             self.store(unshared)

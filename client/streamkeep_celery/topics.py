@@ -15,6 +15,7 @@ from kombu.exceptions import OperationalError
 from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
 from streamkeep.errors import (
     AuthorizationFailedError,
+    BatchTooLargeError,
     BufferFullError,
     DeliveryTimeoutError,
     NotEnoughReplicasError,
@@ -23,13 +24,14 @@ from streamkeep.errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
-from streamkeep_celery.errors import RefusedError
+from streamkeep_celery.errors import MessageTooLargeError, RefusedError
+from streamkeep_celery.letters import EXCHANGE_HEADER, PIECE_HEADER, cut
 from streamkeep_celery.names import Names, OwnTopic, creation_command
 
 T = TypeVar("T")
 
-EXCHANGE_HEADER = "exchange"
-"""With the routing key, which is the record's key, it lets readers skip a message without decoding it."""
+LARGE_BYTES = 256 * 1024
+"""A larger message is compressed. Its batch says so, and the SDK of every release reads that."""
 NOTICE_BUFFER_BYTES = 16 * 1024 * 1024
 CLOSE_TIMEOUT_MS = 2_000
 COUNT_POLLS, COUNT_POLL_S = 60, 0.05
@@ -44,6 +46,7 @@ class Topics:
         self._names = names
         self._admin = Admin(client)
         self._producer = Producer(client, **producer_options)
+        self._compressing = Producer(client, **{**producer_options, "compression": "zstd"})
         # Events have their own buffer, so that they can never leave a task without room.
         self._notices = Producer(client, buffer_bytes=NOTICE_BUFFER_BYTES)
         self._is_started = self._is_dropping = False
@@ -52,7 +55,7 @@ class Topics:
     def close(self) -> None:
         # While an exception is handled, a producer reports its failures by raising that one again.
         ongoing = sys.exception()
-        for producer in (self._notices, self._producer):
+        for producer in (self._notices, self._compressing, self._producer):
             # Whoever sent a task has got its outcome, and the producer has logged any lost event.
             with suppress(StreamkeepError if ongoing is None else type(ongoing), StreamkeepError):
                 producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
@@ -63,7 +66,20 @@ class Topics:
     def send_to_queue(self, queue: str, value: bytes, due: datetime | None) -> None:
         """Return once the message is stored."""
         self._start()
-        self.with_queue(queue, lambda topic: _wait_for(self._producer.send(topic, value, due=due)))
+        self.with_queue(queue, lambda topic: self._store(topic, value, due=due))
+
+    def _store(self, topic: str, value: bytes, **details: Any) -> None:
+        producer = self._producer
+        if len(value) > LARGE_BYTES:
+            (producer := self._compressing).start()
+        try:
+            _wait_for(producer.send(topic, value, **details))
+        except BatchTooLargeError as error:
+            raise MessageTooLargeError(
+                f"a message of {len(value):,} bytes was not sent, because it is too large for topic "
+                f"'{topic}' ({error.message}). Keep the data in a database or a bucket, and pass its key "
+                "instead; in a chain or a chord, let the earlier tasks return such keys"
+            ) from error
 
     def send_records(self, own: OwnTopic, records: Mapping[bytes, bytes | None]) -> None:
         """Return once the records, which are given by their keys, are stored."""
@@ -80,19 +96,33 @@ class Topics:
         """Send a message for mailboxes, and return once it is stored."""
 
         def send(topic: str) -> None:
-            _wait_for(_send_addressed(self._producer.send, topic, exchange, routing_key, value))
+            address = _address(exchange, routing_key)
+            try:
+                self._store(topic, value, **address)
+            except MessageTooLargeError:
+                if own is not OwnTopic.REPLIES:
+                    raise
+                for piece, header in cut(value):  # Whoever waits for a reply would not hear of the error.
+                    headers = {**address["headers"], PIECE_HEADER: header}
+                    self._store(topic, piece, **{**address, "headers": headers})
 
         self._start()
         self.with_own(own, send)
 
     def notify(self, own: OwnTopic, exchange: str, routing_key: str, value: bytes) -> None:
-        """Like `announce`, but without waiting, because a worker sends events from its event loop."""
+        """Like `announce`, but without waiting, because a worker sends events from its event loop.
+
+        A large message does wait, because only its outcome shows whether it fits.
+        """
+        if len(value) > LARGE_BYTES:
+            self.announce(own, exchange, routing_key, value)
+            return
         self._start()
         if own not in self._notice_topics:
             self.with_own(own, self._notices.partitions_for)
             self._notice_topics.add(own)
         try:
-            _send_addressed(self._notices.send_nowait, self._names.own(own), exchange, routing_key, value)
+            self._notices.send_nowait(self._names.own(own), value, **_address(exchange, routing_key))
         except (BufferFullError, UnknownTopicError) as error:
             self._drop_notice(own, error)
         else:
@@ -229,7 +259,6 @@ def _wait_for(delivery: Delivery | Deliveries) -> None:
         raise OperationalError(str(error)) from error
 
 
-def _send_addressed(
-    send: Callable[..., Delivery], topic: str, exchange: str, routing_key: str, value: bytes
-) -> Delivery:
-    return send(topic, value, key=routing_key.encode(), headers={EXCHANGE_HEADER: exchange}, partition=0)
+def _address(exchange: str, routing_key: str) -> dict[str, Any]:
+    """Return the arguments of `send` for a record that is meant for mailboxes."""
+    return {"key": routing_key.encode(), "headers": {EXCHANGE_HEADER: exchange}, "partition": 0}
