@@ -35,11 +35,6 @@ class Admin(TierAdmin):
     `async with`, or call `close`.
     """
 
-    async def _own_topics_to_tier(self) -> list[str]:
-        from streamkeep._topics.applications import untiered_own_topics
-
-        return await untiered_own_topics(self._client, self)
-
     async def list_schedules(self, queue: str) -> list[ScheduleInfo]:
         """Return a queue's periodic jobs, sorted by name. Needs `read` on the topic "<queue>.schedules"."""
         from streamkeep.schedules.administration import list_schedules

@@ -374,7 +374,6 @@ def _topic_defaults(settings: CoordinatorSettings) -> TopicDefaults:
         partitions=settings.default_partitions,
         replication_factor=settings.default_replication_factor,
         min_insync_replicas=settings.default_min_insync_replicas,
-        is_tiered=settings.default_tier == "on",
     )
 
 

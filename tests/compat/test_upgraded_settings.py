@@ -27,6 +27,8 @@ async def test_topics_from_before_and_after_the_coordinators_defaults_keep_their
         assert [before[each]["tier"] for each in ("early", "late", "reset")] == ["off", "on", "off"]
 
         await cluster.kill(cluster.servers)
+        for each in cluster.coordinators:
+            del each.flags["default-tier"]
         await cluster.start(cluster.servers)
         await admin.create_topic("new", partitions=1, settings={"retention_ms": "1d"})
         after = await settings_program.values(admin)

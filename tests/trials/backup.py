@@ -121,7 +121,7 @@ class Site:
 def new_cluster(folder):
     """The brokers get the commands' options, and so the loopback endpoint."""
     flags = {"tier-options": os.environ["STREAMKEEP_TIER_OPTIONS"]}
-    return Cluster(folder, brokers=3, coordinator_flags={"default-tier": "on"}, broker_flags=flags)
+    return Cluster(folder, brokers=3, broker_flags=flags)
 
 
 async def before_the_loss(site, size):

@@ -105,7 +105,7 @@ def create(
 ) -> None:
     """Create a backup in the cluster's bucket, while clients keep running.
 
-    Every selected topic needs tier=on. In a pattern, * matches any text. Retention, compaction and the
+    Topics with tier=off are left out. In a pattern, * matches any text. Retention, compaction and the
     deletion of records are suspended until the backup is complete.
 
     A topic with max_compaction_lag_ms is uploaded afresh, without the values that compaction has erased. If

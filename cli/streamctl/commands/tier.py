@@ -70,19 +70,18 @@ def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **o
 
     URL is s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or file:///folder for a folder that
     all brokers share. It contains no keys: brokers get those through their setting tier_credentials, and an
-    endpoint through tier_options. Topics are uploaded once they have the setting tier=on, which this command
-    gives to those of the schema registry, Streams, Connect and queues.
+    endpoint through tier_options. From then on, every topic is uploaded unless it is set to tier=off.
 
     With --lost, the records that were only in the previous bucket are listed and given up.
 
     \b
     streamctl tier enable s3://archive/prod
-    streamctl topic alter flights --set tier=on --set local_retention_ms=6h
+    streamctl topic alter flights --set local_retention_ms=6h
     """
     from streamctl.connection import ask
     from streamkeep.admin.tier import DELAY_SHORTENED
     from streamkeep_common.bucket_urls import checked_bucket_url
-    from streamkeep_common.findings import Severity, messages
+    from streamkeep_common.findings import Severity, listed, messages
 
     if options["moved"] and options["lost"]:
         raise click.UsageError("--moved and --lost cannot be used together")
@@ -107,9 +106,9 @@ def enable(invocation: Invocation, /, *, url: str, dry_run: bool, yes: bool, **o
     if dry_run:
         note(f"Would use {url}. Whether the brokers can reach it was not checked.")
     else:
-        note(f"Every online broker can use {url}. Topics with tier=on are uploaded to it.")
+        note(f"Every online broker can use {url}. New topics are uploaded to it unless they have tier=off.")
     if report.topics:
-        note(f"{'Would set' if dry_run else 'Set'} tier=on for: {', '.join(report.topics)}")
+        note(f"{'Would upload' if dry_run else 'Uploading'} the existing topics: {listed(report.topics)}")
     if invocation.is_data:
         details = [each.to_json() for each in report.details]
         emit(invocation, {"url": url, "topics": report.topics, "details": details})

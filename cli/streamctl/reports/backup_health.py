@@ -43,26 +43,29 @@ def last_backup_text(status: TierStatus) -> str:
 
 
 def backup_problems(status: TierStatus, topics: Sequence[TopicInfo]) -> Iterator[Problem]:
-    """Yield the gravest warning about the backups, if there is any. `status` covers all tiered topics."""
+    """Yield the warnings about the backups. `status` covers all tiered topics."""
+    from streamkeep.admin.settings import has_undecided_tier
+
     if not expects_backups(status):
         return
     own = [each for each in topics if _is_backed_up(each)]
-    untiered = [each.name for each in own if not _is_tiered(each)]
+    forgotten = [it.name for it in own if has_undecided_tier(it) and not it.name.endswith(DIVERGED_SUFFIX)]
+    if forgotten:
+        yield kinds.BACKUP_INCOMPLETE.of(NAME, topics=forgotten, names=listed(forgotten))
     skipped = {each.name for each in topics}.difference(each.name for each in own)
-    if not _has_records_to_lose(status, untiered, skipped):
-        return
+    if forgotten or _has_records_to_lose(status, skipped):
+        yield from _schedule_problems(status)
+
+
+def _schedule_problems(status: TierStatus) -> Iterator[Problem]:
     # A client that names its topics makes backups without reporting its attempts.
     is_latest = (status.last_attempt_ms or 0) >= (status.last_backup_ms or 0)
-    values = {"last": last_backup_text(status), "blocking": _blocking_text(untiered)}
+    last, opt_out = last_backup_text(status), _opt_out(status)
     if status.last_attempt == "failed" and is_latest:
         age = _age(status, status.last_attempt_ms or 0)
-        yield kinds.BACKUP_FAILING.of(NAME, topics=untiered, age=age, opt_out=_opt_out(status), **values)
+        yield kinds.BACKUP_FAILING.of(NAME, age=age, last=last, opt_out=opt_out)
     elif _is_overdue(status):
-        yield kinds.BACKUP_OVERDUE.of(
-            NAME, topics=untiered, expectation=_expectation(status), opt_out=_opt_out(status), **values
-        )
-    elif untiered and status.last_attempt == "whole":  # Otherwise the job may well exclude them.
-        yield kinds.BACKUP_BLOCKED.of(NAME, topics=untiered, **values)
+        yield kinds.BACKUP_OVERDUE.of(NAME, expectation=_expectation(status), last=last, opt_out=opt_out)
 
 
 def _is_backed_up(topic: TopicInfo) -> bool:
@@ -73,18 +76,14 @@ def _is_backed_up(topic: TopicInfo) -> bool:
     return not is_local and topic.mirror.state not in MIRROR_STATES
 
 
-def _is_tiered(topic: TopicInfo) -> bool:
-    return any(each.name == "tier" and each.value == "on" for each in topic.settings)
-
-
-def _has_records_to_lose(status: TierStatus, untiered: Sequence[str], skipped: set[str]) -> bool:
+def _has_records_to_lose(status: TierStatus, skipped: set[str]) -> bool:
     """A new cluster has none, and a standby has only mirrors and what failovers have cut from them."""
     filled = {
         each.topic
         for each in status.partitions
         if each.high_watermark is None or each.high_watermark != each.start_offset
     }
-    return any(not name.endswith(DIVERGED_SUFFIX) for name in (*untiered, *(filled - skipped)))
+    return any(not name.endswith(DIVERGED_SUFFIX) for name in filled - skipped)
 
 
 def _allowed_ms(status: TierStatus) -> int:
@@ -105,15 +104,6 @@ def _expectation(status: TierStatus) -> str:
     else:
         advice = "check the timer or job that runs `streamctl backup create`"
     return f"one is expected every {interval}; {advice}"
-
-
-def _blocking_text(untiered: Sequence[str]) -> str:
-    if not untiered:
-        return ""
-    return (
-        f"; topics with tier=off block every backup that does not --exclude them ({listed(untiered)}): run "
-        f"`streamctl topic alter {min(untiered)} --set tier=on`"
-    ) + (", and likewise for the others" if len(untiered) > 1 else "")
 
 
 def _opt_out(status: TierStatus) -> str:

@@ -539,11 +539,9 @@ DELETION_HELD = _notice(
 BACKUP_FAILING = _warning(
     "backup-failing",
     category="backup",
-    audience=Audience.CLUSTER_AND_TOPICS,
+    audience=Audience.CLUSTER,
     template="the latest attempt failed {age} ago, and {last}; the log of `streamctl backup create` has the "
-    "reason{blocking}{opt_out}",
-    without_topics="the latest attempt failed {age} ago, and {last}; the log of `streamctl backup create` "
-    "has the reason{opt_out}",
+    "reason{opt_out}",
 )
 """The latest `backup create` failed. One that names its topics with `--topic`, is interrupted or cannot reach
 the cluster is not recorded.
@@ -554,25 +552,26 @@ Make a backup with `streamctl backup create`, and read its log.
 BACKUP_OVERDUE = _warning(
     "backup-overdue",
     category="backup",
-    audience=Audience.CLUSTER_AND_TOPICS,
-    template="{last}, but {expectation}{blocking}{opt_out}",
-    without_topics="{last}, but {expectation}{opt_out}",
+    audience=Audience.CLUSTER,
+    template="{last}, but {expectation}{opt_out}",
 )
 """No backup has been made for the interval plus two hours, or for three intervals if that is shorter.
 
 Make a backup with `streamctl backup create`, and read its log.
 """
 
-BACKUP_BLOCKED = _warning(
-    "backup-blocked",
+BACKUP_INCOMPLETE = _warning(
+    "backup-incomplete",
     category="backup",
     audience=Audience.CLUSTER_AND_TOPICS,
-    template="{last}, but the next will fail{blocking}",
-    without_topics="{last}, but the next will fail, because topics that you may not describe have tier=off",
+    template="backups lack these topics, although nobody has set tier=off ({names}): run `streamctl cluster "
+    "defaults --set tier=on`, or set `tier` for each",
+    without_topics="backups lack topics that you may not describe, although nobody has set tier=off",
 )
-"""The last backup had all topics, and a topic now has `tier=off`.
+"""Topics are not uploaded by accident, because an earlier release created them or a rebuild lost their
+settings.
 
-Follow the message.
+Upload them all with `streamctl cluster defaults --set tier=on`, or give each `tier=on` or `tier=off`.
 """
 
 # --- Groups and retention ---

@@ -8,29 +8,22 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from functools import partial
 from typing import Any, Final, NamedTuple
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import load
 from streamkeep._topics.denials import is_surely_unreadable
-from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.admin.settings import overrides_in
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import StreamkeepError, UnknownGroupError
-from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.progress import ProgressDeadline
 from streamkeep_common.topics import (
     CONNECT_TOPIC,
-    DIVERGED_SUFFIX,
-    SCHEMAS_TOPIC,
     about_topic,
     application_names,
     is_streams_topic,
     offsets_topic,
 )
-from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 CONNECT_OFFSETS_TOPIC: Final = "__connect_offsets"
 
@@ -118,29 +111,6 @@ async def read_as_operator(client: Client, topic: str) -> Rows:
         return await read_from(client, topic)
     _logger.warning("cannot tell which topics %s names: this principal has no read access to it", topic)
     return {}
-
-
-async def untiered_own_topics(client: Client, admin: ClusterAdmin) -> list[str]:
-    """Return the untiered topics of the registry, Streams, Connect, queues and links with no `tier` set."""
-    topics = {it.name: it for it in await admin.describe_topics() if it.mirror.state not in MIRROR_STATES}
-    wanted = {name for name, each in topics.items() if not each.internal and _is_left_off(each)}
-    if not wanted:
-        return []
-    own, read = {SCHEMAS_TOPIC, CONNECT_TOPIC, CONNECT_OFFSETS_TOPIC}, partial(read_as_operator, client)
-    own.update(each for each in topics if each.endswith(DIVERGED_SUFFIX))
-    own.update(*(each.state | each.outputs for each in await find_applications(topics, read)))
-    own.update(each.dead_letters for each in await find_connectors(topics, read))
-    for queue in await admin.list_queues():
-        try:
-            own.add((await admin.describe_queue(queue)).definition.dead_letters)
-        except UnknownGroupError:  # it has just been deleted
-            continue
-    return sorted(own & wanted)
-
-
-def _is_left_off(topic: TopicInfo) -> bool:
-    is_on = any((each.name, each.value) == ("tier", "on") for each in topic.settings)
-    return not is_on and "tier" not in overrides_in(topic)
 
 
 def _connectors(rows: Rows) -> Iterator[Connector]:

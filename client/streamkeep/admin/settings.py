@@ -58,6 +58,14 @@ def overrides_in(topic: TopicInfo) -> dict[str, str]:
     return {each.name: each.value for each in topic.settings if source_name(each) == "topic"}
 
 
+def has_undecided_tier(topic: TopicInfo) -> bool:
+    """Return whether the topic is not uploaded although nobody has said `tier=off`.
+
+    That is so before the cluster has a bucket, and afterwards only for the topics of an earlier release.
+    """
+    return not topic.internal and any(each.name == "tier" and each.is_default for each in topic.settings)
+
+
 def chosen_settings(topic: TopicInfo) -> dict[str, str]:
     """Return the values that are not built in."""
     return {it.name: it.value for it in topic.settings if not it.is_default}

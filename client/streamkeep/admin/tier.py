@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from streamkeep._cluster.advice import raise_advised
 from streamkeep._cluster.coordinators import Target
 from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.admin.settings import has_undecided_tier
 from streamkeep.admin.tier_repair import TierReport, give_up, only_in_bucket, planned, repair
 from streamkeep.admin.tier_status import TierStatus, tier_status
 from streamkeep.topic_partition import TopicPartition
@@ -25,7 +26,6 @@ from streamkeep_common.findings import Finding, Kind, Severity
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.tier.names import new_token
 from streamkeep_proto.v1.coordinator_pb2 import (
-    AlterTopicSettings,
     DescribeTierRequest,
     DescribeTierResponse,
     EnableTierRequest,
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from streamkeep.admin.tier_verification import TierVerification
     from streamkeep_common.seams.bucket import BucketOpener
 
-NOT_TIERED = Kind("not-tiered", Severity.WARNING, "{topic} could not be given tier=on: {why}")
 DELAY_SHORTENED = Kind(
     "delay-shortened",
     Severity.WARNING,
@@ -61,8 +60,8 @@ class TierAdmin(ClusterAdmin):
         validate_only: bool = False,
         timeout_ms: int | None = None,
     ) -> TierReport:
-        """Name the cluster's bucket, wait until every unfenced broker can use it, and tier the topics of the
-        registry, Streams, Connect and queues, except for those that are set to `tier=off`.
+        """Name the cluster's bucket, and wait until every unfenced broker can use it. The first bucket gets
+        all topics, present and future, except for those that are set to `tier=off`.
 
         `delete_delay_ms` is how long objects outlive their use: 7 days at first, and then unchanged. Once a
         partition has objects, another URL needs `moved`, which says that they have all been copied there, or
@@ -78,8 +77,10 @@ class TierAdmin(ClusterAdmin):
             url=checked_bucket_url(url), delete_delay_ms=delete_delay_ms, is_moved=moved
         )
         report = TierReport()
+        before = await self._describe_tier((), all_topics=True)
+        if not before.store.url:
+            report.topics = sorted(it.name for it in await self.describe_topics() if has_undecided_tier(it))
         if delete_delay_ms is not None and not lost:
-            before = await self._describe_tier((), all_topics=True)
             has_restorable = before.store.last_backup_ms or before.deleted_folders
             if has_restorable and delete_delay_ms < before.store.delete_delay_ms:
                 report.details.append(DELAY_SHORTENED())
@@ -89,12 +90,6 @@ class TierAdmin(ClusterAdmin):
             report.details += await self._lose(request, validate_only=validate_only, timeout_ms=timeout_ms)
         else:
             await self._change_bucket(request, validate_only=validate_only, timeout_ms=timeout_ms)
-        report.topics = await self._own_topics_to_tier()
-        if not validate_only:
-            changes = [AlterTopicSettings(name=each, set={"tier": "on"}) for each in report.topics]
-            for name, error in (await self.alter_settings_of_topics(changes)).outcomes.failed.items():
-                report.topics.remove(name)
-                report.details.append(NOT_TIERED(topic=name, why=error.message))
         return report
 
     async def adopt_bucket(self, *, validate_only: bool = False, timeout_ms: int | None = None) -> None:
@@ -159,10 +154,6 @@ class TierAdmin(ClusterAdmin):
         if all(each.severity != Severity.ERROR for each in found):
             await change()
         return found
-
-    async def _own_topics_to_tier(self) -> list[str]:
-        """Finding them takes a consumer of compacted topics, so the public `Admin` does that."""
-        return []
 
     def _add_choice(self, request: EnableTierRequest, choice: BucketChoice.ValueType) -> EnableTierRequest:
         request.choice, request.folder_token = choice, new_token(self._client.rng)

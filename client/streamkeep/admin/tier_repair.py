@@ -53,7 +53,7 @@ class TierReport:
     """What a change to tiered storage has done or, with `validate_only`, would do."""
 
     topics: list[str] = field(default_factory=list)
-    """The topics of the registry, Streams, Connect and queues that get `tier=on`."""
+    """The existing topics whose uploads begin, because the cluster gets its first bucket."""
     details: list[Finding] = field(default_factory=list)
     """The damaged partitions, and the offsets that are gone."""
 

@@ -11,8 +11,7 @@ from functools import partial
 from typing import Final
 
 from streamkeep._cluster.client import Client
-from streamkeep._topics.applications import untiered_own_topics
-from streamkeep.admin.settings import carried_settings
+from streamkeep.admin.settings import carried_settings, has_undecided_tier
 from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
 from streamkeep.backup.attempts import Attempt, reported_attempt
@@ -56,6 +55,7 @@ _POLL_S: Final = 0.25
 _RELEASE_S: Final = 5.0
 _WAITING_SHARE: Final = 0.25
 """The share of the delete delay after which a backup that has waited takes a new restore point."""
+_TIER_THEM: Final = "Run `streamctl topic alter TOPIC --set tier=on` for each that needs backups."
 _OUTCOMES: Final = {
     Verdict.WHOLE: BACKUP_WHOLE,
     Verdict.PARTIAL: BACKUP_PARTIAL,
@@ -82,7 +82,8 @@ async def create_backup(
 
     `open_bucket` is given the URL of the cluster's bucket. Backups that have expired are removed from it.
     `progress` counts the partitions that have been uploaded, and `on_upload` their offsets.
-    Raises BackupError if a selected topic has `tier=off`, or if the records are not uploaded within `wait_s`.
+    Topics with `tier=off` are left out, with a warning. Raises BackupError if no topic remains, or if the
+    records are not uploaded within `wait_s`.
 
     A topic with `max_compaction_lag_ms` is uploaded afresh if compaction has removed values from it. If that
     outlasts `wait_s`, the backup uses its earlier objects and names it in `unerased_topics`. With
@@ -197,6 +198,7 @@ class _Creation:
         self.is_empty_replacement = False
         """Whether the cluster never had a record, and shares its bucket with one that had."""
         self._mirrors: list[str] = []
+        self._untiered: list[TopicInfo] = []
         self._described: dict[str, TopicInfo] = {}
         self._waiting: Collection[TopicPartition] = ()
         self._last_error = ""
@@ -204,33 +206,25 @@ class _Creation:
         self._last_upload_share = math.inf
 
     async def select(self) -> list[SourceTopic]:
-        """Return the selected topics. Raises BackupError if any of them cannot be backed up."""
+        """Return those of the selected topics that can be backed up. Raises BackupError if there are none."""
         found = self._described = await describe_topics(self._client, lambda each: self._selects(each.name))
         if unmatched := [it for it in self._patterns if not any(fnmatchcase(name, it) for name in found)]:
             raise BackupError(f"no topic matches {listed(unmatched)}", advice="Check the names and the ACLs.")
         # The end of a mirror may divide its source's transactions.
         topics = [source_topic(each) for each in found.values()]
         self._mirrors = [each.name for each in topics if each.mirror_of]
-        if not (topics := [each for each in topics if not each.mirror_of]):
+        own = [each for each in topics if not each.mirror_of]
+        self._untiered = [found[each.name] for each in own if not is_tiered(found[each.name])]
+        if tiered := [each for each in own if is_tiered(found[each.name])]:
+            return tiered
+        if not any(map(has_undecided_tier, self._untiered)):
             self._reported.outcome = BACKUP_NOT_NEEDED
-            raise BackupError("there is no topic to back up", advice="Mirrors are backed up in their source.")
-        if local := [each.name for each in topics if not is_tiered(found[each.name])]:
+        if self._untiered:
+            names = listed(each.name for each in self._untiered)
             raise BackupError(
-                f"these topics have tier=off: {listed(local)}", advice=await self._advice(local)
+                f"there is no topic to back up, because {names} have tier=off", advice=_TIER_THEM
             )
-        return topics
-
-    async def _advice(self, local: Collection[str]) -> str:
-        """Say how to tier these topics. Leaving out an application's own would divide it."""
-        own = set(await untiered_own_topics(self._client, admin_of(self._client))).intersection(local)
-        others = (
-            "run `streamctl topic alter TOPIC --set tier=on`, tier all topics with `streamctl cluster "
-            "defaults --set tier=on`, or leave them out with --exclude."
-        )
-        if not own:
-            return f"Either {others}"
-        enable = f"Run `streamctl tier enable {self._archive.bucket.url}`, which tiers {listed(own)}."
-        return enable if len(own) == len(local) else f"{enable} For the others, {others}"
+        raise BackupError("there is no topic to back up", advice="Mirrors are backed up in their source.")
 
     async def run(self, wait_s: float, *, require_erasure: bool) -> Backup:
         try:
@@ -481,10 +475,12 @@ class _Creation:
         unselected = await describe_topics(
             self._client, lambda it: not (_is_local(it.name) or self._selects(it.name))
         )
-        left_out = [name for name, each in unselected.items() if not source_topic(each).mirror_of]
-        mirrors = {*self._mirrors, *unselected}.difference(left_out)
+        others = {name: each for name, each in unselected.items() if not source_topic(each).mirror_of}
+        # No backup could have a topic with tier=off, so one that lacks only those is the best there is.
+        left_out = [name for name, each in others.items() if is_tiered(each)]
+        mirrors = {*self._mirrors, *unselected}.difference(others)
         lost = earlier.lost_mirrors(mirrors.difference(unrestored))
-        hidden = await self._hidden_topics() if backup.acls else []
+        hidden, hidden_untiered = await self._hidden_topics() if backup.acls else (set(), 0)
         is_otherwise_whole = not (left_out or hidden or unrestored)
         if lost and is_otherwise_whole and await has_gone_on_without(self._archive, folder, lost, point):
             lost = []  # A prune still keeps the last copy of each of `mirrors`.
@@ -496,9 +492,10 @@ class _Creation:
         if (scope.left_out or hidden) and earlier.last_whole is not None:
             scope.last_whole.CopyFrom(earlier.last_whole)
         backup.scope.CopyFrom(scope)
-        backup.warnings.extend(
-            [*hidden, *await units.divided_by_backup(self._client, selected, left_out, point)]
-        )
+        lacking = [*others, *(each.name for each in self._untiered)]
+        backup.warnings.extend(_untiered_warnings(self._untiered))
+        backup.warnings.extend(_hiding_warnings(hidden, hidden_untiered))
+        backup.warnings.extend(await units.divided_by_backup(self._client, selected, lacking, point))
         backup.warnings.extend(_mirror_warnings(self._mirrors, lost, unrestored))
         if point.hidden_groups:
             backup.warnings.append(
@@ -510,23 +507,38 @@ class _Creation:
             for name, jobs in partial_queues(point, {})
         )
 
-    async def _hidden_topics(self) -> list[str]:
-        """Warn of the topics that this client may not describe. It can learn only the tiered ones' names."""
-        admin, warnings = admin_of(self._client), []
+    async def _hidden_topics(self) -> tuple[set[str], int]:
+        """Return the tiered topics that this client may not describe. Of the others, it learns the number."""
+        admin = admin_of(self._client)
         before = (await admin.describe_cluster()).topics
         tiered = {each.name for each in (await tiers.describe_tier(self._client, all_topics=True)).topics}
         visible = {each.name for each in await admin.list_topics()}
         total = min(before, (await admin.describe_cluster()).topics)  # Topics may come and go meanwhile.
-        if named := set(filter(self._selects, tiered - visible)):
-            warnings.append(f"the backup leaves out {listed(named)}, which ACLs hid from it")
         may_select_others = not self._patterns or not visible.issuperset(self._patterns)
-        if may_select_others and (others := total - len(visible | tiered)) > 0:
-            warnings.append(f"ACLs hid topics with tier=off from the backup, which leaves them out: {others}")
-        return warnings
+        untiered = max(0, total - len(visible | tiered)) if may_select_others else 0
+        return set(filter(self._selects, tiered - visible)), untiered
 
     def _selects(self, topic: str) -> bool:
         is_wanted = any(map(partial(fnmatchcase, topic), self._patterns or ["*"]))
         return is_wanted and not _is_local(topic) and not any(map(partial(fnmatchcase, topic), self._exclude))
+
+
+def _untiered_warnings(topics: Collection[TopicInfo]) -> Iterator[str]:
+    undecided = {each.name for each in topics if has_undecided_tier(each)}
+    if undecided:
+        yield (
+            f"the backup lacks {listed(undecided)}, which are not uploaded although nobody has set tier=off; "
+            "upload all such topics with `streamctl cluster defaults --set tier=on`, or set `tier` for each"
+        )
+    if chosen := {each.name for each in topics} - undecided:
+        yield f"the backup leaves out {listed(chosen)}, which are set to tier=off"
+
+
+def _hiding_warnings(tiered: Collection[str], untiered: int) -> Iterator[str]:
+    if tiered:
+        yield f"the backup leaves out {listed(tiered)}, which ACLs hid from it"
+    if untiered:
+        yield f"ACLs hid topics with tier=off from the backup, which leaves them out: {untiered}"
 
 
 def _mirror_warnings(

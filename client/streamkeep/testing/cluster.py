@@ -47,8 +47,8 @@ class Cluster:
     gateway               Also serves a gateway, on free ports of 127.0.0.1; see `gateway_url` and
                           `gateway_grpc`. It needs the extra `gateway`. With `secure`, its callers log in
                           with a password, without TLS.
-    tier                  Enables tiered storage, with a temporary folder as the bucket. Topics with the
-                          setting `tier=on` use it.
+    tier                  Enables tiered storage, with a temporary folder as the bucket. Topics use it
+                          unless they are set to `tier=off`.
     coordinator_settings  Coordinator settings to override, as strings by name.
     broker_settings       Broker settings to override, as strings by name.
 

@@ -19,7 +19,7 @@ from streamkeep_common.settings.listeners import (
 )
 from streamkeep_common.settings.security import SERVER_SECURITY
 from streamkeep_common.settings.table import SettingsTable
-from streamkeep_common.settings.types import Address, Choice, Directory, Integer, MemberList, duration, size
+from streamkeep_common.settings.types import Address, Directory, Integer, MemberList, duration, size
 
 _MINUTE_MS = 60_000
 
@@ -110,13 +110,6 @@ COORDINATOR_SETTINGS = SettingsTable(
             "factor. A cluster-wide default takes precedence.",
         ),
         (
-            "default_tier",
-            Choice(("off", "on")),
-            "off",
-            "The `tier` of a topic that is created without one, once tiered storage is enabled. A "
-            "cluster-wide default takes precedence.",
-        ),
-        (
             "leader_balance_ms",
             duration(100, 24 * 60 * _MINUTE_MS),
             "30000",
@@ -177,7 +170,6 @@ class CoordinatorSettings(AuthorizationSettings):
     default_partitions: int
     default_replication_factor: int
     default_min_insync_replicas: int
-    default_tier: Literal["off", "on"]
     leader_balance_ms: int
     replace_broker_after_ms: int
     replace_broker_rate_bytes: int

@@ -208,8 +208,9 @@ TOPIC_ROWS = (
         "tier",
         Choice(("off", "on")),
         "off",
-        "Whether leaders copy the topic's records to the cluster's bucket. `off` stops the uploads, "
-        "and what was uploaded stays readable.",
+        "Whether leaders copy the topic's records to the cluster's bucket, which backups need. Once the "
+        "cluster has a bucket, the default is `on`. `off` stops the uploads, and what was uploaded "
+        "stays readable.",
         is_mirrored=False,
     ),
     TopicRow(

@@ -11,6 +11,7 @@ from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.tier.names import is_token, topic_folder_name
 from streamkeep_common.tier.recovery import CHOOSE, HELD, choose, is_held
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.defaults import tier_all_topics
 from streamkeep_proto.v1.coordinator_pb2 import (
     EnableTierRequest,
     EnableTierResponse,
@@ -64,6 +65,8 @@ def enable_tier(
     draft = Draft(image)
     if store != image.tier_store:
         draft.write(MetadataRecord(tier_store=store))
+    if image.tier_store is None:
+        draft.write(*tier_all_topics(image))
     return draft.decide(EnableTierResponse(store=store), validate_only=request.validate_only)
 
 

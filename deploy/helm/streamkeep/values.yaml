@@ -329,7 +329,7 @@ mirror:
   pod: {}
 
 tier:
-  # Enable tiered storage. Topics use it once they have the setting `tier: on`.
+  # Enable tiered storage. Topics are uploaded unless they have the setting `tier: off`.
   enabled: false
   # The bucket, such as `s3://archive/prod`.
   url: ""

@@ -1,4 +1,4 @@
-"""Health warns while backups fail, are blocked or do not come, and never in a cluster that needs none."""
+"""Health warns while backups fail, lack a topic or do not come, and never in a cluster that needs none."""
 
 import asyncio
 from unittest.mock import patch
@@ -10,6 +10,7 @@ from streamctl.reports.health import check_health
 from streamctl.reports.problems import faults
 from streamctl.reports.tier import bucket_table, status_with_warnings
 from streamkeep.backup import BackupError, create_backup
+from streamkeep_coordinator.metadata import tier_store
 from tests.simulator.backups.world import with_a_bucket
 
 INTERVAL_MS, OVERDUE_S = 10_000, 31
@@ -39,30 +40,38 @@ async def expect_backups(world, region=None, interval_ms=INTERVAL_MS):
 
 
 @with_a_bucket
-async def test_a_topic_that_blocks_backups_is_named_before_and_after_one_fails(world):
+async def test_a_new_topic_is_backed_up_unless_it_says_otherwise_and_then_stops_nothing(world):
     await fill(world)
     await world.back_up()
-    assert not await warnings(world.east)
+    await world.east.admin.create_topic("new", partitions=1)
     await world.create_topic("scratch", 1, tier="off")
-    blocked = (await warnings(world.east))["backup-blocked"]
-    assert "the last backup was made" in blocked.problem and "alter scratch --set tier=on" in blocked.problem
-    with pytest.raises(BackupError):
-        await world.back_up()
-    failing = (await warnings(world.east))["backup-failing"]
-    for each in (blocked, failing):
-        assert "scratch" in each.problem
-        assert "scratch" not in each.as_seen_with(topics=["t"], cluster=True).problem
-    await world.east.admin.alter_topic_settings("scratch", set={"tier": "on"})
-    await world.back_up()
-    assert not await warnings(world.east)
+    for options in ({}, {"exclude": ["scratch"]}):
+        backup = await world.back_up(**options)
+        assert (backup.topics, backup.is_partial) == (["new", "t"], False)
+        assert any("scratch" in each for each in backup.warnings) == (not options)
+        assert not await warnings(world.east)
+    with pytest.raises(BackupError, match="scratch have tier=off"):
+        await world.back_up(topics=["scratch"])
 
 
 @with_a_bucket
-async def test_a_topic_that_the_job_excludes_blocks_nothing(world):
-    await fill(world)
-    await world.create_topic("scratch", 1, tier="off")
-    await world.back_up(exclude=["scratch"])
-    assert not await warnings(world.east)
+async def test_a_topic_that_an_earlier_release_left_out_fails_health_but_stops_no_backup(world):
+    west = world.west
+    await west.admin.create_topic("old", partitions=1)
+    with patch.object(tier_store, "tier_all_topics", return_value=()):
+        await world.enable_tier(west)
+    await west.admin.create_topic("new", partitions=1)
+    for topic in ("old", "new"):
+        await west.write(topic, [b"a"])
+    backup = await create_backup(west.client, world.bucket.open)
+    assert (backup.topics, backup.is_partial) == (["new"], False) and "lacks old" in backup.warnings[0]
+    assert not [each for each in world.bucket.objects if "/old-" in each]
+    (found,) = (await warnings(west)).values()
+    assert found.code == "backup-incomplete" and "(old)" in found.problem
+    assert "(old)" not in found.as_seen_with(topics=["new"], cluster=True).problem
+    await west.admin.alter_topic_defaults(set={"tier": "on"})
+    assert (await create_backup(west.client, world.bucket.open)).topics == ["new", "old"]
+    assert not await warnings(west)
 
 
 @with_a_bucket
@@ -128,4 +137,5 @@ async def test_a_standby_expects_no_backups_of_its_mirrors_or_of_diverged_record
     await asyncio.sleep(OVERDUE_S)
     assert not await warnings(world.west)
     await world.west.admin.create_topic("own", partitions=1)
-    assert "own" in (await warnings(world.west))["backup-overdue"].problem
+    await world.west.write("own", [b"a"])
+    assert "backup-overdue" in await warnings(world.west)

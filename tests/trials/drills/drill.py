@@ -9,7 +9,7 @@ from streamkeep_local.certificates import LOOPBACK, Authority
 from tests.bench.peers.release import unpack_release
 from tests.trials.drills import archive, oracle, routines, setups
 from tests.trials.drills.ledger import CONFIGURATION, DURABILITY, REGISTRY
-from tests.trials.drills.manual import BACKUP, TIERING
+from tests.trials.drills.manual import TIERING
 from tests.trials.drills.mistakes import MIDWAY
 from tests.trials.drills.operating import Operator
 from tests.trials.drills.procedures import PROCEDURES
@@ -39,8 +39,7 @@ class Drill:
         self.setup = setups.choose(walk.seed)
         if brokers:
             self.setup = self.setup._replace(brokers=brokers)
-        flags = {"default-tier": "on"} if "`default_tier`" in manual.page(BACKUP) else {}
-        self.shop = Shop(home, self.rng, self.setup, flags)
+        self.shop = Shop(home, self.rng, self.setup)
         self.ledger = self.shop.ledger
         self.operator = Operator(self.shop, manual, self.rng, self.log, setups.SELECTIONS[self.setup.link])
         self._viewer = Viewer(self.shop, self.log)

@@ -75,14 +75,14 @@ ignore_unknown_fields = true
 class Shop:
     """`live` is the cluster that the clients use, and `standby` the other end of the link."""
 
-    def __init__(self, home, rng, setup, coordinator_flags):
+    def __init__(self, home, rng, setup):
         self.home = home
         self.programs = Programs(home)
-        self.live = Site("east", home, self.programs, setup.brokers, coordinator_flags)
+        self.live = Site("east", home, self.programs, setup.brokers, {})
         self.standby = Site(
             "west", home, self.programs, setup.standby_brokers, {"default-min-insync-replicas": 1}
         )
-        self.spare = Site("spare", home, self.programs, setup.brokers, coordinator_flags)
+        self.spare = Site("spare", home, self.programs, setup.brokers, {})
         self.ledger = Ledger()
         self._registry_address = reserve_address()
         self._registry_url = f"http://{self._registry_address}"

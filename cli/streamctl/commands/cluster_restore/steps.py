@@ -214,7 +214,7 @@ async def _enable_bucket(cluster: Cluster, *, plan: Plan, backup: BackupInfo, wa
 def _provision(folder: Path) -> None:
     script, program = folder.resolve() / "provision.sh", Path(sys.executable).with_name("streamctl")
     environment = {"STREAMCTL": str(program) if program.exists() else "streamctl", **os.environ}
-    note(f"Running {folder / 'provision.sh'}, which sets tier=on, and adds the services' rights and users.")
+    note(f"Running {folder / 'provision.sh'}, which adds the services' rights and users.")
     done = subprocess.run(  # noqa: S603 - the folder's own script
         ["/bin/sh", script],
         env=environment,
@@ -227,8 +227,8 @@ def _provision(folder: Path) -> None:
         for line in done.stdout.decode(errors="replace").splitlines():
             note(line)
         raise CommandError(
-            f"the backup is restored, but {script} has failed, so services may lack their rights, and new "
-            "topics their backups. Correct the cause, and run that script again"
+            f"the backup is restored, but {script} has failed, so services may lack their rights. "
+            "Correct the cause, and run that script again"
         )
 
 

@@ -29,7 +29,7 @@ async def prepare_tier(coordinators: Sequence[str], data_dir: Path, *, enable: b
             await admin.enable_tier(url := folder.as_uri())
     if url is not None and folder.exists():
         check_not_moved(url, folder)
-    return f"Topics with tier=on are uploaded to {url}." if enable else ""
+    return f"Topics are uploaded to {url}." if enable else ""
 
 
 def check_not_moved(url: str, folder: Path) -> None:

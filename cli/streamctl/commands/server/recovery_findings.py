@@ -78,7 +78,7 @@ BUCKET_UNKNOWN: Final = Kind(
     "bucket-unknown",
     Severity.NOTICE,
     "No log names a bucket, but those of release 0.2.0 never do. If the cluster had one, run `streamctl tier "
-    "enable` with its old URL, and set tier=on again. Use this release's `streamctl broker inventory`: with "
+    "enable` with its old URL. Use this release's `streamctl broker inventory`: with "
     "an earlier one's files, records that are only in the bucket count as deleted until then.",
 )
 MAY_BE_TIERED: Final = Kind(

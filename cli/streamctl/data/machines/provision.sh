@@ -43,8 +43,5 @@ if has backup; then
     admin acl add User:backup --operation alter,cluster-action --cluster
     admin acl add User:backup --operation describe --topic '*' --group '*'
     admin tier enable "$BUCKET" --backup-interval 1h
-    # A default that an operator has set stays. Its source is "cluster".
-    defaults=$(admin cluster defaults --output json)
-    echo "$defaults" | grep -q '"tier": *"cluster"' || admin cluster defaults --set tier=on
     @USERS_GRANT@
 fi

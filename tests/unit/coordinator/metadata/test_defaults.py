@@ -44,7 +44,7 @@ WEAK = {
     "timestamp_type": "append",
     "timestamp_before_max_ms": "1",
 }
-FLAGS = TopicDefaults(min_insync_replicas=1, is_tiered=True)
+FLAGS = TopicDefaults(min_insync_replicas=1)
 
 
 class Site(Layout):
@@ -142,12 +142,11 @@ def test_raising_the_level_or_changing_the_coordinators_settings_changes_no_exis
     before = site.values()
     site.commit(raise_to_minimum(site.image, defaults=FLAGS))
     assert site.values() == before
-    assert site.told("early", "tier") == ("off", FROM_TOPIC)
     site.create("new")
     assert site.told("new", "tier") == ("on", FROM_COORDINATOR)
     before, site.flags = site.values(), NO_DEFAULTS
     site.create("newest")
-    assert site.values() == before | {"newest": TopicSettings.of()}
+    assert site.values() == before | {"newest": TopicSettings.of({"tier": "on"})}
 
 
 def test_defaults_never_weaken_state_but_can_tier_it():

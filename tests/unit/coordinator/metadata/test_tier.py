@@ -47,7 +47,7 @@ def uploaded(generation, end_offset):
 def image():
     image = cluster(1, MIN_FEATURE_LEVEL)
     image = carry_out(image, enable_tier(image, EnableTierRequest(url=URL)))
-    image = carry_out(image, create(image, defaults=TopicDefaults(is_tiered=True)))
+    image = carry_out(image, create(image))
     return carry_out(image, alter(image, uploaded=uploaded(1, 100)))
 
 
@@ -96,4 +96,4 @@ def test_a_snapshot_keeps_the_bucket_and_the_pointers(image):
 def test_a_topic_is_tiered_only_with_a_bucket():
     new = cluster(1, MIN_FEATURE_LEVEL)
     assert create(new, settings={"tier": "on"}).answer.outcomes[0].error.code == errors_pb2.INVALID_SETTING
-    assert not carry_out(new, create(new, defaults=TopicDefaults(is_tiered=True))).topic("t").is_tiered
+    assert not carry_out(new, create(new)).topic("t").is_tiered
