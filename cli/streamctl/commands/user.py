@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 import click
 
@@ -27,9 +27,6 @@ from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
-
-if TYPE_CHECKING:
-    from streamkeep import Admin
 
 MAX_PASSWORD_BYTES = 1_024
 
@@ -87,8 +84,6 @@ def create(
         password = _password(name, file, variable)
         ask(invocation, lambda cluster: cluster.admin.create_user(name, password, validate_only=dry_run))
     _report(invocation, name, f"{'Would create' if dry_run else 'Created'} user {name}.")
-    if inherited := ask(invocation, lambda cluster: _count_rules(cluster.admin, name)):
-        note(f"User:{name} already has {counted(inherited, 'ACL')}: see streamctl acl list User:{name}")
 
 
 @user.command("set-password")
@@ -116,30 +111,25 @@ def set_password(
 @cluster_options
 @pass_invocation
 def delete(invocation: Invocation, /, *, name: str, yes: bool, dry_run: bool) -> None:
-    """Delete a user and disconnect its clients, keeping its ACLs and quotas. Asks first on a terminal."""
+    """Delete a user with its rights and quotas, and disconnect its clients. Asks first on a terminal.
+
+    Rules that deny it something stay. A certificate of the same name loses the rights too.
+    """
+    from streamctl.commands.acl.consequences import consequences
     from streamctl.connection import ask
 
     names = ask(invocation, lambda cluster: cluster.admin.list_users())
     if name not in names:
         raise CommandError(f"there is no user {name!r}{did_you_mean(name, names)}", ExitCode.NOT_FOUND)
     rules = ask(invocation, lambda cluster: cluster.admin.list_acls())
+    rights = [each for each in rules if each.principal == f"User:{name}" and not each.deny]
+    for warning in ask(invocation, lambda cluster: consequences(cluster, rules, rights)):
+        note(f"warning: {warning}")
+    what = f"user {name}" + (f" and its {counted(len(rights), 'allow rule')}" if rights else "")
     if not dry_run:
-        confirm_change(invocation, f"Delete user {name}?", yes=yes)
+        confirm_change(invocation, f"Delete {what}?", yes=yes)
     ask(invocation, lambda cluster: cluster.admin.delete_user(name, validate_only=dry_run))
-    _report(invocation, name, f"{'Would delete' if dry_run else 'Deleted'} user {name}.")
-    if left := sum(each.principal == f"User:{name}" for each in rules):
-        note(f"To remove its {counted(left, 'ACL')} too: streamctl acl remove User:{name} --all")
-
-
-async def _count_rules(admin: Admin, name: str) -> int:
-    """The user has been created by now, so a failure is only a warning."""
-    from streamkeep import StreamkeepError
-
-    try:
-        return sum(each.principal == f"User:{name}" for each in await admin.list_acls())
-    except StreamkeepError as error:
-        note(f"warning: cannot tell whether User:{name} already has ACLs: {error.message or error}")
-        return 0
+    _report(invocation, name, f"{'Would delete' if dry_run else 'Deleted'} {what}.")
 
 
 def _password(name: str, file: BinaryIO | None, variable: str | None) -> str:

@@ -48,7 +48,7 @@ async def plan_deletions(cluster: Cluster, names: Sequence[str], before: Positio
 
     Raises CommandError if the position is past the end of any partition.
     """
-    wanted = await named_partitions(cluster, names)
+    wanted = await named_partitions(cluster, names, to_change=True)
     found = known_offsets(await find_offsets(cluster, wanted, before))
     planned = []
     for each, offsets in found.items():

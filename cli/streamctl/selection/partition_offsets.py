@@ -42,10 +42,13 @@ class PartitionOffsets:
         return resolve(position, log_start=self.earliest, end=self.latest, found=self.at_offset)
 
 
-async def named_partitions(cluster: Cluster, names: Sequence[str]) -> list[TopicPartition]:
+async def named_partitions(
+    cluster: Cluster, names: Sequence[str], *, to_change: bool = False
+) -> list[TopicPartition]:
     """Expand TOPIC, PATTERN and TOPIC:PARTITION into distinct partitions, or return all if `names` is empty.
 
-    Raises CommandError if a topic or partition does not exist, or a pattern matches nothing.
+    Raises CommandError if a topic or partition does not exist, or a pattern matches nothing. `to_change` is
+    as for `matching`.
     """
     topics = {topic.name: topic.partitions for topic in await listed(cluster, ())}
     if not names:
@@ -60,7 +63,7 @@ async def named_partitions(cluster: Cluster, names: Sequence[str]) -> list[Topic
                 raise CommandError(f"topic '{topic}' has no partition {number}: {has}", ExitCode.NOT_FOUND)
             found[TopicPartition(topic, number)] = None
             continue
-        for topic in matching([name], list(topics)):
+        for topic in matching([name], list(topics), to_change=to_change):
             found |= dict.fromkeys(TopicPartition(topic, number) for number in range(topics[topic]))
     return list(found)
 

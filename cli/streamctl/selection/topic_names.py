@@ -18,14 +18,21 @@ def is_pattern(text: str) -> bool:
     return any(sign in text for sign in "*?[")
 
 
-def matching(names: Iterable[str], known: Sequence[str]) -> list[str]:
+def matching(names: Iterable[str], known: Sequence[str], *, to_change: bool = False) -> list[str]:
     """Return the distinct topics in `known` that `names` selects, by name or by shell pattern.
+
+    If the topics are selected `to_change` or delete them, a pattern leaves out the cluster's own topics,
+    unless it starts with `__` itself.
 
     Raises CommandError for an unknown name, suggesting a similar one, and for a pattern that matches nothing.
     """
+    from streamkeep_common.topics import is_internal
+
     found: dict[str, None] = {}
     for name in names:
         some = [each for each in known if fnmatchcase(each, name)] if is_pattern(name) else [name]
+        if to_change and not is_internal(name):
+            some = [each for each in some if not is_internal(each)]
         if not some:
             raise CommandError(f"no topic matches '{name}'{TOPIC_LIST_HINT}", ExitCode.NOT_FOUND)
         if not is_pattern(name) and name not in known:
@@ -42,11 +49,11 @@ def internal_topics(names: Collection[str]) -> set[str]:
     return {name for name in names if is_internal(name) or is_streams_topic(name, apps)}
 
 
-async def listed(cluster: Cluster, names: Sequence[str]) -> list[TopicListing]:
+async def listed(cluster: Cluster, names: Sequence[str], *, to_change: bool = False) -> list[TopicListing]:
     """Return the named or matched topics, or all if `names` is empty. Raises like `matching`."""
     topics = await cluster.admin.list_topics()
     if not names:
         return topics
-    wanted = matching(names, [topic.name for topic in topics])
+    wanted = matching(names, [topic.name for topic in topics], to_change=to_change)
     by_name = {topic.name: topic for topic in topics}
     return [by_name[name] for name in wanted]

@@ -1,5 +1,5 @@
-"""Helpers for the `Admin` methods that manage users and ACLs: argument checks and the result of
-`check_access`.
+"""Helpers for the `Admin` methods that manage users and ACLs: argument checks, the result of
+`check_access`, and listing and copying rules as they are stored.
 """
 
 from __future__ import annotations
@@ -7,16 +7,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from streamkeep._cluster.client import Client
+from streamkeep._cluster.coordinators import Target
+from streamkeep_common import methods
 from streamkeep_common.authorization.validation import (
     check_acl,
     check_user_name,
 )
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import raise_if_error
 from streamkeep_common.image.access import (
     Acl,
+    acl_from_record,
     acl_to_record,
 )
 from streamkeep_common.security.scram import make_verifier
+from streamkeep_proto.v1.authorization_pb2 import AlterAclsRequest, ListAclsRequest
 from streamkeep_proto.v1.metadata_pb2 import AclRecord, UserRecord
 
 _logger = get_logger(__name__)
@@ -46,6 +52,37 @@ def acl_records(acls: Iterable[Acl]) -> list[AclRecord]:
     for each in rules:
         check_acl(each)
     return [acl_to_record(each) for each in rules]
+
+
+async def stored_acls(client: Client, *, timeout_s: float | None = None) -> list[AclRecord]:
+    """Return all rules as they are stored. Unlike an `Acl`, a record tells the reach of a star."""
+    records: list[AclRecord] = []
+    while True:
+        page = await client.coordinators.ask(
+            Target.ANY,
+            methods.LIST_ACLS,
+            ListAclsRequest(after=records[-1] if records else None, with_subjects=True),
+            timeout_s=timeout_s or client.request_timeout_s,
+            check=lambda response: raise_if_error(response.error),
+        )
+        records += page.acls
+        if not page.more:
+            return records
+
+
+async def copy_acls(
+    client: Client, records: Iterable[AclRecord], *, validate_only: bool = False
+) -> list[Acl]:
+    """Add up to 1,000 rules that were stored elsewhere, and return the new ones. Stars keep their reach."""
+    response = await client.coordinators.ask(
+        Target.ACTIVE,
+        methods.ALTER_ACLS,
+        AlterAclsRequest(add=records, is_copy=True, validate_only=validate_only),
+        timeout_s=client.request_timeout_s,
+        check=lambda response: raise_if_error(response.error),
+    )
+    log_warnings(response.warnings)
+    return [acl_from_record(each) for each in response.added]
 
 
 def log_warnings(warnings: Iterable[str]) -> None:

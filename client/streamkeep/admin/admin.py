@@ -31,7 +31,7 @@ from streamkeep._cluster.metadata_cache import TOPICS_AT_A_TIME
 from streamkeep._cluster.routing import Asked, Item, ask_hosts, ask_leaders, transaction_host
 from streamkeep._program.user_values import offset_of
 from streamkeep.admin import queues
-from streamkeep.admin.access import AccessDecision, acl_records, log_warnings, user_record
+from streamkeep.admin.access import AccessDecision, acl_records, log_warnings, stored_acls, user_record
 from streamkeep.admin.hashing import Hashes
 from streamkeep.admin.outcomes import Answers, Outcomes, by_partition, change_topics, in_portions, not_deleted
 from streamkeep.admin.placement import Reassignment, in_partition_portions, partition_names, reassignments_of
@@ -107,7 +107,6 @@ from streamkeep_common.image.access import (
     Acl,
     Quota,
     acl_from_record,
-    acl_to_record,
     quota_from_record,
     quota_to_record,
 )
@@ -128,7 +127,6 @@ from streamkeep_proto.v1.authorization_pb2 import (
     AlterQuotaRequest,
     AlterUserRequest,
     CheckAccessRequest,
-    ListAclsRequest,
     ListQuotasRequest,
     ListUsersRequest,
     UserImport,
@@ -1630,8 +1628,8 @@ class ClusterAdmin:
         await self._ask(Target.ACTIVE, methods.ALTER_USER, request)
 
     async def delete_user(self, name: str, *, validate_only: bool = False) -> bool:
-        """Delete a user and return whether it existed. Its clients are rejected from then on. Its ACLs and
-        quotas remain."""
+        """Delete a user and return whether it existed. Its clients are rejected from then on. Its quotas and
+        the rules that allow it something are removed with it, and those that deny stay."""
         check_user_name(name)
         request = AlterUserRequest(user=UserRecord(name=name), validate_only=validate_only)
         return (await self._ask(Target.ACTIVE, methods.ALTER_USER, request)).existed
@@ -1688,13 +1686,7 @@ class ClusterAdmin:
 
     async def list_acls(self) -> list[Acl]:
         """Return all ACL rules, sorted by principal."""
-        acls: list[Acl] = []
-        while True:
-            request = ListAclsRequest(after=acl_to_record(acls[-1]) if acls else None, with_subjects=True)
-            response = await self._ask(Target.ANY, methods.LIST_ACLS, request)
-            acls += map(acl_from_record, response.acls)
-            if not response.more:
-                return acls
+        return [acl_from_record(each) for each in await stored_acls(self._client, timeout_s=self._timeout_s)]
 
     async def check_access(
         self,

@@ -35,7 +35,8 @@ class Policy:
         """Return the current authorizer. It is the same object until a user, ACL or quota changes."""
         access = self.image().access
         if access is not self._source and self.is_loaded():
-            self._source, self._authorizer = access, Authorizer(access.acls, self.super_users)
+            self._source = access
+            self._authorizer = Authorizer(access.acls, self.super_users, access.wide_stars)
         return self._authorizer
 
 

@@ -1,7 +1,8 @@
 """Evaluates ACLs like Kafka's StandardAuthorizer.
 
 Super users may do anything. For other users, a deny rule overrides an allow rule, and an operation that no
-rule allows is denied. The rules of a user's groups count like the user's own.
+rule allows is denied. The rules of a user's groups count like the user's own. Unlike in Kafka, a rule that
+allows on the topic `*` leaves out the cluster's own topics, unless it is one of the wide stars.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ from streamkeep_common.authorization.terms import (
     WRITE,
 )
 from streamkeep_common.image import Acl
+from streamkeep_common.image.access import is_allowing_star
+from streamkeep_common.topics import is_internal
 
 MAX_CACHED = 20_000
 """The most decisions to cache. Clients choose the resource names, so the cache needs a bound."""
@@ -64,19 +67,25 @@ _NO_RULE = Decision(allowed=False)
 class Authorizer:
     """Evaluates one fixed set of ACLs, keyed by principal. Create a new authorizer when they change."""
 
-    def __init__(self, acls: Mapping[str, Collection[Acl]], super_users: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        acls: Mapping[str, Collection[Acl]],
+        super_users: Collection[str] = (),
+        wide_stars: Collection[Acl] = (),
+    ) -> None:
         self._acls = acls
+        self._wide_stars = wide_stars
         self._super_users = frozenset(super_users)
         self._indexes: dict[str, _Index] = {}
         self._cache: dict[tuple[str, str, str, str, str, frozenset[str]], Decision] = {}
 
     @classmethod
-    def of(cls, rules: Iterable[Acl]) -> Authorizer:
+    def of(cls, rules: Iterable[Acl], wide_stars: Collection[Acl] = ()) -> Authorizer:
         """Return an authorizer for a list of rules, without super users."""
         by_principal: dict[str, list[Acl]] = {}
         for each in rules:
             by_principal.setdefault(each.principal, []).append(each)
-        return cls(by_principal)
+        return cls(by_principal, wide_stars=wide_stars)
 
     def decide(  # noqa: PLR0917 - the parts of the cache's key
         self,
@@ -143,7 +152,8 @@ class Authorizer:
             return ()
         if principal not in self._indexes:
             self._indexes[principal] = _Index(self._acls[principal])
-        return self._indexes[principal].matching(resource_type, name)
+        matching = self._indexes[principal].matching(resource_type, name)
+        return (each for each in matching if not leaves_out(each, name, self._wide_stars))
 
 
 class _Index:
@@ -176,6 +186,11 @@ def may_overlap(one: Acl, other: Acl) -> bool:
             _covers(one, each) and _covers(other, each) for each in GRANTABLE_OPERATIONS[one.resource_type]
         )
     )
+
+
+def leaves_out(acl: Acl, name: str, wide_stars: Collection[Acl] = ()) -> bool:
+    """Return whether the rule is a star that does not apply to this name, which is an internal topic's."""
+    return is_internal(name) and is_allowing_star(acl) and acl not in wide_stars
 
 
 def covers_name(acl: Acl, name: str) -> bool:

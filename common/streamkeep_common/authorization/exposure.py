@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from ipaddress import ip_network
 
-from streamkeep_common.authorization.authorizer import Authorizer, may_overlap
+from streamkeep_common.authorization.authorizer import Authorizer, covers_name, leaves_out, may_overlap
 from streamkeep_common.authorization.terms import (
     ALL,
     ANY_PRINCIPAL,
@@ -16,8 +16,10 @@ from streamkeep_common.authorization.terms import (
     READ,
     TOPIC,
     WILDCARD,
+    WRITE,
 )
 from streamkeep_common.image import Acl
+from streamkeep_common.topics import INTERNAL_PREFIX
 
 RULES_NAMED = 3
 
@@ -86,7 +88,28 @@ def _narrowest_name(*rules: Acl) -> str:
 
 
 def _from_any_host(rules: Iterable[Acl]) -> Authorizer:
-    return Authorizer.of(each._replace(host=WILDCARD) for each in rules)
+    """Any star may be a wide one, and a needless warning is better than a missing one."""
+    anywhere = [each._replace(host=WILDCARD) for each in rules]
+    return Authorizer.of(anywhere, wide_stars=anywhere)
+
+
+def stars_writing_internal(rules: Sequence[Acl], wide_stars: Collection[Acl]) -> list[Acl]:
+    """Return the wide stars that let their principals write the cluster's own topics, unless another rule
+    decides that anyway, by allowing or denying it for all of those topics.
+    """
+    any_internal = INTERNAL_PREFIX + "\0"
+    deciding = [
+        each
+        for each in rules
+        if each.resource_type == TOPIC and each.operation in (WRITE, ALL)
+        if covers_name(each, any_internal) and not leaves_out(each, any_internal)
+    ]
+
+    def is_decided(star: Acl) -> bool:
+        own = (each for each in deciding if each.principal in (star.principal, ANY_PRINCIPAL))
+        return any(_includes(each.host, star.host) for each in own)
+
+    return sorted(each for each in wide_stars if each.operation in (WRITE, ALL) and not is_decided(each))
 
 
 def widening_warnings(removed: Iterable[Acl], staying: Collection[Acl]) -> list[str]:
@@ -108,7 +131,7 @@ def _on_reading(topic: str, acls: Iterable[Acl]) -> list[Acl]:
         each
         for each in acls
         if each.resource_type == TOPIC and each.operation in (READ, ALL)
-        if (topic.startswith(each.name) if each.prefix else each.name in (topic, WILDCARD))
+        if covers_name(each, topic) and not leaves_out(each, topic)
     ]
 
 

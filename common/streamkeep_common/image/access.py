@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -80,7 +80,8 @@ class Acl(NamedTuple):
     read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action,
     idempotent-write, all, or export-users, which `all` does not allow. `resource_type` is topic, group,
     transactional-id, subject or cluster, which has no name. The name `*` and the principal `User:*` match
-    all. With `prefix` the rule covers every name that starts with `name`. `host` is an IP address, a network
+    all, but a rule that allows on the topic `*` leaves out the cluster's own topics, which start with `__`.
+    With `prefix` the rule covers every name that starts with `name`. `host` is an IP address, a network
     such as `10.0.0.0/8`, or `*`.
     """
 
@@ -122,6 +123,22 @@ def acl_to_record(acl: Acl) -> AclRecord:
     return AclRecord(**acl._asdict())
 
 
+def is_allowing_star(acl: Acl) -> bool:
+    """Return whether this is a rule that allows something on the topic `*`."""
+    return acl.name == "*" and acl.resource_type == "topic" and not acl.deny
+
+
+def wide_stars_in(records: Iterable[AclRecord]) -> frozenset[Acl]:
+    """Return the allowing stars among these stored rules that also cover the cluster's own topics."""
+    unmarked = (acl_from_record(each) for each in records if not each.skips_internal)
+    return frozenset(filter(is_allowing_star, unmarked))
+
+
+def stored_record(acl: Acl, wide_stars: Collection[Acl]) -> AclRecord:
+    """Return a rule as it is stored, listed and copied: with the reach that it has if it is a star."""
+    return AclRecord(**acl._asdict(), skips_internal=is_allowing_star(acl) and acl not in wide_stars)
+
+
 def quota_from_record(record: QuotaRecord) -> Quota:
     return Quota(
         record.principal, record.client_id, *(getattr(record, name) or None for name in QUOTA_LIMITS)
@@ -138,11 +155,16 @@ class AccessImage:
 
     Successive metadata images share this object until a user, ACL or quota changes, so an `is` comparison
     tells whether a cached authorization decision is still valid.
+
+    `wide_stars` are those of the allowing stars that also cover the cluster's own topics, as all did below
+    feature level 30. The reach is kept beside a rule and not in it, so that whoever names a star to add,
+    remove or compare it means either kind.
     """
 
     users: Mapping[str, ScramVerifier] = field(default_factory=dict)
     acls: Mapping[str, frozenset[Acl]] = field(default_factory=dict)
     quotas: Mapping[tuple[str, str], Quota] = field(default_factory=dict)
+    wide_stars: frozenset[Acl] = frozenset()
 
     def has_acl(self, acl: Acl) -> bool:
         return acl in self.acls.get(acl.principal, ())
@@ -155,7 +177,7 @@ class AccessImage:
         for name, verifier in sorted(self.users.items()):
             yield MetadataRecord(user=verifier.to_record(name))
         for acl in self.sorted_acls():
-            yield MetadataRecord(acl=acl_to_record(acl))
+            yield MetadataRecord(acl=stored_record(acl, self.wide_stars))
         for key in sorted(self.quotas):
             yield MetadataRecord(quota=quota_to_record(self.quotas[key]))
 
@@ -167,6 +189,7 @@ class AccessEdit:
         self._base = base
         self._users = dict(base.users)
         self._quotas = dict(base.quotas)
+        self._wide_stars = set(base.wide_stars)
         self._changed_acls: dict[str, set[Acl]] = {}
 
     def set_user(self, record: UserRecord) -> None:
@@ -177,9 +200,12 @@ class AccessEdit:
 
     def add_acl(self, record: AclRecord) -> None:
         self._acls_of(record.principal).add(acl_from_record(record))
+        self._wide_stars |= wide_stars_in([record])
 
     def remove_acl(self, record: AclRecord) -> None:
-        self._acls_of(record.principal).discard(acl_from_record(record))
+        acl = acl_from_record(record)
+        self._acls_of(acl.principal).discard(acl)
+        self._wide_stars.discard(acl)
 
     def set_quota(self, record: QuotaRecord) -> None:
         key, quota = (record.principal, record.client_id), quota_from_record(record)
@@ -190,7 +216,8 @@ class AccessEdit:
 
     def freeze(self) -> AccessImage:
         merged = {**self._base.acls, **{key: frozenset(acls) for key, acls in self._changed_acls.items()}}
-        return AccessImage(self._users, {key: acls for key, acls in merged.items() if acls}, self._quotas)
+        acls = {principal: rules for principal, rules in merged.items() if rules}
+        return AccessImage(self._users, acls, self._quotas, frozenset(self._wide_stars))
 
     def _acls_of(self, principal: str) -> set[Acl]:
         if principal not in self._changed_acls:

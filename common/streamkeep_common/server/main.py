@@ -26,8 +26,9 @@ from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.files import Tls
 from streamkeep_common.server import logs, process
 from streamkeep_common.server.metrics import Metrics
+from streamkeep_common.server.stated_access import check_access_is_stated
 from streamkeep_common.settings import Loaded, Origin, SettingsTable, load
-from streamkeep_common.settings.listeners import ListenerSettings, check_access_is_stated
+from streamkeep_common.settings.listeners import ListenerSettings
 
 _logger = logging.getLogger(__name__)
 

@@ -8,13 +8,12 @@ name on all other servers.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Literal
 
 from streamkeep_common.errors import InvalidSettingError
-from streamkeep_common.loopback import is_on_loopback
 from streamkeep_common.seams.tls.files import Purpose
 from streamkeep_common.settings.security import (
     LISTENER_SECURITY,
@@ -181,42 +180,6 @@ def _protocol_faults(scope: str, listener: ListenerSettings) -> Iterator[str]:
 def _check(scope: str, listener: str, faults: Iterator[str]) -> None:
     if fault := next(faults, None):
         raise InvalidSettingError(f"listener {listener} of the {scope}: {fault}")
-
-
-def check_access_is_stated(
-    table: SettingsTable, listeners: Iterable[ListenerSettings], stated: Collection[str]
-) -> None:
-    """Raise InvalidSettingError if a default would give strangers, or everyone with a login, full access.
-
-    `stated` names the settings that the operator has given. A record port needs no check of its own, because
-    it has the host and the authentication of its listener.
-    """
-    for each in listeners:
-        _check(table.scope, each.name, _unstated_access(table, each, stated))
-
-
-def _unstated_access(
-    table: SettingsTable, listener: ListenerSettings, stated: Collection[str]
-) -> Iterator[str]:
-    def ways_to_set(name: str) -> str:
-        setting = table[name]
-        return f"Use {setting.flag}, {setting.environment}, or [{table.scope}] in the settings file"
-
-    if "anonymous" not in listener.mechanisms:
-        if "authorizer" not in stated:
-            yield (
-                "it requires logins, so authorizer must be stated. Set authorizer=acl to enforce ACLs, or "
-                f"authorizer=off to let everyone who logs in do everything. {ways_to_set('authorizer')}"
-            )
-        return
-    is_stated = "authentication" in stated or f"listeners.{listener.name}.authentication" in stated
-    if not (is_stated or is_on_loopback(listener.listen)):
-        yield (
-            f"{listener.listen} is not a loopback address, and anyone who reaches it could read and delete "
-            "every topic. Require logins, with TLS and authentication=certificate,scram (see "
-            "docs/operations/security.md), or set authentication=anonymous to admit anyone. "
-            f"{ways_to_set('authentication')}"
-        )
 
 
 def check_reachable(listen: str, advertised: str) -> None:

@@ -30,8 +30,12 @@ from streamkeep_common.image.access import (
     SCRAM_SHA_512,
     acl_from_record,
     acl_to_record,
+    is_allowing_star,
     quota_to_record,
+    stored_record,
+    wide_stars_in,
 )
+from streamkeep_common.image.features import NARROW_STARS_FEATURE_LEVEL
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_ACLS, MAX_ITEMS_PER_REQUEST, MAX_QUOTAS, MAX_USERS
 from streamkeep_proto.v1.authorization_pb2 import (
@@ -72,16 +76,38 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
         if known is None and not request.create:
             raise UnknownUserError(f"there is no user {name}")
         _check_room("users", len(image.access.users) + (known is None), MAX_USERS)
-        draft.write(MetadataRecord(user=verifier.to_record(name) if verifier else UserRecord(name=name)))
+        draft.write(*_user_records(image, name, verifier))
     return draft.decide(AlterUserResponse(existed=known is not None), validate_only=request.validate_only)
 
 
+def _user_records(image: ClusterImage, name: str, verifier: ScramVerifier | None) -> list[MetadataRecord]:
+    """Return the records that give a user this verifier, or that delete the user if it is None.
+
+    A deleted user's rights and quotas go with it, so that a later user of that name starts without them. Its
+    denials stay, because they may be all that holds back a certificate of that name.
+    """
+    if verifier is not None:
+        return [MetadataRecord(user=verifier.to_record(name))]
+    principal, access = USER_PREFIX + name, image.access
+    rights = sorted(each for each in access.acls.get(principal, ()) if not each.deny)
+    quotas = sorted(key for key in access.quotas if key[0] == principal)
+    return [
+        MetadataRecord(user=UserRecord(name=name)),
+        *(MetadataRecord(acl_removed=acl_to_record(each)) for each in rights),
+        *(MetadataRecord(quota=quota_to_record(Quota(*key))) for key in quotas),
+    ]
+
+
 def _alter_mechanism(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
-    """Set or delete a user's credentials for one SCRAM mechanism, and keep those for the other."""
+    """Add, replace or delete a user's credentials for one SCRAM mechanism.
+
+    Replacing them deletes those for the other mechanism, which would still accept the old password. Adding
+    keeps them, so a client that sets both mechanisms in turn, as Kafka's must, always ends up with both.
+    """
     name, mechanism = request.user.name, request.only_mechanism
     known, given = image.access.users.get(name), ScramVerifier.from_record(request.user)
     parts = {} if known is None else known.by_mechanism()
-    parts.pop(mechanism, None)
+    replaced = parts.pop(mechanism, None)
     with validating():
         check_user_name(name)
         if mechanism not in _KEY_BYTES or (given is not None and list(given.by_mechanism()) != [mechanism]):
@@ -89,10 +115,12 @@ def _alter_mechanism(image: ClusterImage, request: AlterUserRequest) -> Decision
         if given is not None:
             parts |= given.by_mechanism()
             check_verifier(parts[mechanism], _KEY_BYTES[mechanism], min_salt_bytes=1)  # as in Kafka
+    if given is not None and replaced not in (None, parts[mechanism]):  # A retry replaces nothing.
+        parts = given.by_mechanism()
     verifier, draft = ScramVerifier.combine(parts), Draft(image)
     if verifier != known:
         _check_room("users", len(image.access.users) + (known is None), MAX_USERS)
-        draft.write(MetadataRecord(user=verifier.to_record(name) if verifier else UserRecord(name=name)))
+        draft.write(*_user_records(image, name, verifier))
     return draft.decide(AlterUserResponse(existed=known is not None), validate_only=request.validate_only)
 
 
@@ -116,7 +144,7 @@ def import_users(
         answer.outcomes.append(outcome)
         if outcome in (UserOutcome.USER_CREATED, UserOutcome.USER_REPLACED):
             count += (known is None) - (verifier is None)
-            draft.write(MetadataRecord(user=verifier.to_record(name) if verifier else UserRecord(name=name)))
+            draft.write(*_user_records(image, name, verifier))
     _check_room("users", count, MAX_USERS)
     return draft.decide(answer, validate_only=request.validate_only)
 
@@ -150,7 +178,9 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
     to_add, to_remove = _checked(request.add), _checked(request.remove)
     if both := set(to_add) & set(to_remove):
         raise InvalidRequestError(f"the rule `{min(both)}` is both added and removed")
-    added = [acl_to_record(acl) for acl in to_add if not image.access.has_acl(acl)]
+    new = [acl for acl in to_add if not image.access.has_acl(acl)]
+    wide_stars, star_warnings = _wide_stars_among(new, image, request)
+    added = [stored_record(acl, wide_stars) for acl in new]
     removed = [acl_to_record(acl) for acl in to_remove if image.access.has_acl(acl)]
     _check_room("ACLs", sum(map(len, image.access.acls.values())) + len(added) - len(removed), MAX_ACLS)
     draft = Draft(image)
@@ -159,9 +189,28 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
     warnings = [
         *principal_warnings(image, {acl.principal for acl in to_add}),
         *_topic_warnings(image, to_add),
+        *star_warnings,
     ]
     answer = AlterAclsResponse(added=added, removed=removed, warnings=warnings)
     return draft.decide(answer, validate_only=request.validate_only)
+
+
+def _wide_stars_among(
+    new: Sequence[Acl], image: ClusterImage, request: AlterAclsRequest
+) -> tuple[frozenset[Acl], list[str]]:
+    """Return the new rules that will be wide stars, and a warning for each that was not meant to be one.
+
+    Below the feature level all stars are wide, because a server of 0.8.0 could not read any other.
+    """
+    meant = wide_stars_in(request.add) if request.is_copy else frozenset()
+    if image.feature_level >= NARROW_STARS_FEATURE_LEVEL:
+        return meant, []
+    stars = frozenset(filter(is_allowing_star, new))
+    return stars, [
+        f"the rule `{each}` also covers the cluster's own topics, because the feature level is below "
+        f"{NARROW_STARS_FEATURE_LEVEL}; after `streamctl cluster upgrade`, remove it and add it again"
+        for each in sorted(stars - meant)
+    ]
 
 
 def alter_quota(image: ClusterImage, request: AlterQuotaRequest) -> Decision[AlterQuotaResponse]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -11,21 +11,23 @@ from typing import Any
 from google.protobuf.message import Message
 
 from streamkeep_common import methods
-from streamkeep_common.authorization.authorizer import Authorizer
+from streamkeep_common.authorization.authorizer import Authorizer, leaves_out
 from streamkeep_common.authorization.terms import (
     ANY_PRINCIPAL,
     GROUP_PREFIX,
     NOT_ENFORCED,
     SUBJECT,
+    TOPIC,
     USER_PREFIX,
 )
 from streamkeep_common.authorization.validation import check_attempt
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.image import Acl, ClusterImage
-from streamkeep_common.image.access import acl_from_record, acl_to_record, quota_to_record
+from streamkeep_common.image.access import acl_from_record, acl_to_record, quota_to_record, stored_record
 from streamkeep_common.seams import CallInfo, Service, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
 from streamkeep_common.settings.authorization import AuthorizationSettings
+from streamkeep_common.topics import INTERNAL_PREFIX
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.access import (
@@ -147,11 +149,13 @@ class AccessService:
         attempt = request.principal, request.host, request.operation, request.resource_type, request.name
         with validating():
             check_attempt(*attempt, groups=request.groups)
-        authorizer = Authorizer(image.access.acls, self._super_users)
+        authorizer = Authorizer(image.access.acls, self._super_users, image.access.wide_stars)
         decision = authorizer.decide(*attempt, frozenset(request.groups))
         named = {request.principal, *request.groups}
         rules = [acl for owner in {*named, ANY_PRINCIPAL} for acl in image.access.acls.get(owner, ())]
         misses = sorted(filter(None, (_near_miss(acl, request) for acl in rules)))
+        if not decision.allowed:
+            misses += _left_out_by(rules, request, image.access.wide_stars)
         if not request.groups:
             groups = (each for each in sorted(image.access.acls) if each.startswith(GROUP_PREFIX))
             misses += (
@@ -170,6 +174,15 @@ class AccessService:
                 *misses[:10],
             ],
         )
+
+
+def _left_out_by(rules: Iterable[Acl], request: CheckAccessRequest, wide_stars: Collection[Acl]) -> list[str]:
+    """Explain why the stars among `rules` do not apply, if the request is for an internal topic."""
+    return [
+        f"the rule `{acl}` leaves out the cluster's own topics, which start with {INTERNAL_PREFIX}"
+        for acl in sorted(rules)
+        if request.resource_type == TOPIC and leaves_out(acl, request.name, wide_stars)
+    ]
 
 
 def _near_miss(acl: Acl, request: CheckAccessRequest) -> str:
@@ -204,7 +217,8 @@ def _list_acls(image: ClusterImage, request: ListAclsRequest) -> ListAclsRespons
         acl for acl in image.access.sorted_acls() if request.with_subjects or acl.resource_type != SUBJECT
     )
     page = list(islice((acl for acl in known if acl > after), ACLS_PER_PAGE + 1))
-    return ListAclsResponse(acls=map(acl_to_record, page[:ACLS_PER_PAGE]), more=len(page) > ACLS_PER_PAGE)
+    records = (stored_record(each, image.access.wide_stars) for each in page[:ACLS_PER_PAGE])
+    return ListAclsResponse(acls=records, more=len(page) > ACLS_PER_PAGE)
 
 
 def _list_quotas(image: ClusterImage, _request: ListQuotasRequest) -> ListQuotasResponse:

@@ -26,7 +26,7 @@ from streamkeep_proto.v1 import errors_pb2 as streamkeep__proto_dot_v1_dot_error
 from streamkeep_proto.v1 import metadata_pb2 as streamkeep__proto_dot_v1_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/authorization.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\"z\n\x10\x41lterUserRequest\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x0e\n\x06\x63reate\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12\x16\n\x0eonly_mechanism\x18\x04 \x01(\t\"I\n\x11\x41lterUserResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\"\x12\n\x10ListUsersRequest\"z\n\x11ListUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\r\n\x05names\x18\x02 \x03(\t\x12\x31\n\nmechanisms\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.UserMechanisms\"\x9b\x01\n\x0eUserMechanisms\x12\x41\n\niterations\x18\x01 \x03(\x0b\x32-.streamkeep.v1.UserMechanisms.IterationsEntry\x12\x13\n\x0bpassword_id\x18\x02 \x01(\x0c\x1a\x31\n\x0fIterationsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"#\n\x12\x45xportUsersRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"\x8d\x01\n\x13\x45xportUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12(\n\x05users\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x13\n\x0bsuper_users\x18\x03 \x03(\t\x12\x12\n\nnext_after\x18\x04 \x01(\t\"U\n\x12ImportUsersRequest\x12(\n\x05users\x18\x01 \x03(\x0b\x32\x19.streamkeep.v1.UserImport\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"G\n\nUserImport\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x10\n\x08replaces\x18\x02 \x01(\x0c\"h\n\x13ImportUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12,\n\x08outcomes\x18\x02 \x03(\x0e\x32\x1a.streamkeep.v1.UserOutcome\"z\n\x10\x41lterAclsRequest\x12%\n\x03\x61\x64\x64\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12(\n\x06remove\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\"\x9e\x01\n\x11\x41lterAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\'\n\x05\x61\x64\x64\x65\x64\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12)\n\x07removed\x18\x03 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x04 \x03(\t\"Q\n\x0fListAclsRequest\x12\'\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rwith_subjects\x18\x02 \x01(\x08\"m\n\x10ListAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12&\n\x04\x61\x63ls\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x0c\n\x04more\x18\x03 \x01(\x08\"}\n\x12\x43heckAccessRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\toperation\x18\x03 \x01(\t\x12\x15\n\rresource_type\x18\x04 \x01(\t\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0e\n\x06groups\x18\x06 \x03(\t\"\x94\x01\n\x13\x43heckAccessResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12%\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x05 \x03(\t\"U\n\x11\x41lterQuotaRequest\x12)\n\x05quota\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"v\n\x12\x41lterQuotaResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x05quota\x18\x02 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x13\n\x11ListQuotasRequest\"e\n\x12ListQuotasResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x06quotas\x18\x02 \x03(\x0b\x32\x1a.streamkeep.v1.QuotaRecord*\x86\x01\n\x0bUserOutcome\x12\x1c\n\x18USER_OUTCOME_UNSPECIFIED\x10\x00\x12\x10\n\x0cUSER_CREATED\x10\x01\x12\x11\n\rUSER_REPLACED\x10\x02\x12\x12\n\x0eUSER_UNCHANGED\x10\x03\x12\r\n\tUSER_KEPT\x10\x04\x12\x11\n\rUSER_IS_SUPER\x10\x05\x32\xf4\x05\n\rAccessService\x12N\n\tAlterUser\x12\x1f.streamkeep.v1.AlterUserRequest\x1a .streamkeep.v1.AlterUserResponse\x12N\n\tListUsers\x12\x1f.streamkeep.v1.ListUsersRequest\x1a .streamkeep.v1.ListUsersResponse\x12T\n\x0b\x45xportUsers\x12!.streamkeep.v1.ExportUsersRequest\x1a\".streamkeep.v1.ExportUsersResponse\x12T\n\x0bImportUsers\x12!.streamkeep.v1.ImportUsersRequest\x1a\".streamkeep.v1.ImportUsersResponse\x12N\n\tAlterAcls\x12\x1f.streamkeep.v1.AlterAclsRequest\x1a .streamkeep.v1.AlterAclsResponse\x12K\n\x08ListAcls\x12\x1e.streamkeep.v1.ListAclsRequest\x1a\x1f.streamkeep.v1.ListAclsResponse\x12T\n\x0b\x43heckAccess\x12!.streamkeep.v1.CheckAccessRequest\x1a\".streamkeep.v1.CheckAccessResponse\x12Q\n\nAlterQuota\x12 .streamkeep.v1.AlterQuotaRequest\x1a!.streamkeep.v1.AlterQuotaResponse\x12Q\n\nListQuotas\x12 .streamkeep.v1.ListQuotasRequest\x1a!.streamkeep.v1.ListQuotasResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/authorization.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\"z\n\x10\x41lterUserRequest\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x0e\n\x06\x63reate\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12\x16\n\x0eonly_mechanism\x18\x04 \x01(\t\"I\n\x11\x41lterUserResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\"\x12\n\x10ListUsersRequest\"z\n\x11ListUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\r\n\x05names\x18\x02 \x03(\t\x12\x31\n\nmechanisms\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.UserMechanisms\"\x9b\x01\n\x0eUserMechanisms\x12\x41\n\niterations\x18\x01 \x03(\x0b\x32-.streamkeep.v1.UserMechanisms.IterationsEntry\x12\x13\n\x0bpassword_id\x18\x02 \x01(\x0c\x1a\x31\n\x0fIterationsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"#\n\x12\x45xportUsersRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"\x8d\x01\n\x13\x45xportUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12(\n\x05users\x18\x02 \x03(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x13\n\x0bsuper_users\x18\x03 \x03(\t\x12\x12\n\nnext_after\x18\x04 \x01(\t\"U\n\x12ImportUsersRequest\x12(\n\x05users\x18\x01 \x03(\x0b\x32\x19.streamkeep.v1.UserImport\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"G\n\nUserImport\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x10\n\x08replaces\x18\x02 \x01(\x0c\"h\n\x13ImportUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12,\n\x08outcomes\x18\x02 \x03(\x0e\x32\x1a.streamkeep.v1.UserOutcome\"\x8b\x01\n\x10\x41lterAclsRequest\x12%\n\x03\x61\x64\x64\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12(\n\x06remove\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12\x0f\n\x07is_copy\x18\x04 \x01(\x08\"\x9e\x01\n\x11\x41lterAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\'\n\x05\x61\x64\x64\x65\x64\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12)\n\x07removed\x18\x03 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x04 \x03(\t\"Q\n\x0fListAclsRequest\x12\'\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rwith_subjects\x18\x02 \x01(\x08\"m\n\x10ListAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12&\n\x04\x61\x63ls\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x0c\n\x04more\x18\x03 \x01(\x08\"}\n\x12\x43heckAccessRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\toperation\x18\x03 \x01(\t\x12\x15\n\rresource_type\x18\x04 \x01(\t\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0e\n\x06groups\x18\x06 \x03(\t\"\x94\x01\n\x13\x43heckAccessResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12%\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x05 \x03(\t\"U\n\x11\x41lterQuotaRequest\x12)\n\x05quota\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"v\n\x12\x41lterQuotaResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x05quota\x18\x02 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x13\n\x11ListQuotasRequest\"e\n\x12ListQuotasResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x06quotas\x18\x02 \x03(\x0b\x32\x1a.streamkeep.v1.QuotaRecord*\x86\x01\n\x0bUserOutcome\x12\x1c\n\x18USER_OUTCOME_UNSPECIFIED\x10\x00\x12\x10\n\x0cUSER_CREATED\x10\x01\x12\x11\n\rUSER_REPLACED\x10\x02\x12\x12\n\x0eUSER_UNCHANGED\x10\x03\x12\r\n\tUSER_KEPT\x10\x04\x12\x11\n\rUSER_IS_SUPER\x10\x05\x32\xf4\x05\n\rAccessService\x12N\n\tAlterUser\x12\x1f.streamkeep.v1.AlterUserRequest\x1a .streamkeep.v1.AlterUserResponse\x12N\n\tListUsers\x12\x1f.streamkeep.v1.ListUsersRequest\x1a .streamkeep.v1.ListUsersResponse\x12T\n\x0b\x45xportUsers\x12!.streamkeep.v1.ExportUsersRequest\x1a\".streamkeep.v1.ExportUsersResponse\x12T\n\x0bImportUsers\x12!.streamkeep.v1.ImportUsersRequest\x1a\".streamkeep.v1.ImportUsersResponse\x12N\n\tAlterAcls\x12\x1f.streamkeep.v1.AlterAclsRequest\x1a .streamkeep.v1.AlterAclsResponse\x12K\n\x08ListAcls\x12\x1e.streamkeep.v1.ListAclsRequest\x1a\x1f.streamkeep.v1.ListAclsResponse\x12T\n\x0b\x43heckAccess\x12!.streamkeep.v1.CheckAccessRequest\x1a\".streamkeep.v1.CheckAccessResponse\x12Q\n\nAlterQuota\x12 .streamkeep.v1.AlterQuotaRequest\x1a!.streamkeep.v1.AlterQuotaResponse\x12Q\n\nListQuotas\x12 .streamkeep.v1.ListQuotasRequest\x1a!.streamkeep.v1.ListQuotasResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,8 +35,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_USERMECHANISMS_ITERATIONSENTRY']._loaded_options = None
   _globals['_USERMECHANISMS_ITERATIONSENTRY']._serialized_options = b'8\001'
-  _globals['_USEROUTCOME']._serialized_start=2165
-  _globals['_USEROUTCOME']._serialized_end=2299
+  _globals['_USEROUTCOME']._serialized_start=2183
+  _globals['_USEROUTCOME']._serialized_end=2317
   _globals['_ALTERUSERREQUEST']._serialized_start=128
   _globals['_ALTERUSERREQUEST']._serialized_end=250
   _globals['_ALTERUSERRESPONSE']._serialized_start=252
@@ -59,26 +59,26 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_USERIMPORT']._serialized_end=968
   _globals['_IMPORTUSERSRESPONSE']._serialized_start=970
   _globals['_IMPORTUSERSRESPONSE']._serialized_end=1074
-  _globals['_ALTERACLSREQUEST']._serialized_start=1076
-  _globals['_ALTERACLSREQUEST']._serialized_end=1198
-  _globals['_ALTERACLSRESPONSE']._serialized_start=1201
-  _globals['_ALTERACLSRESPONSE']._serialized_end=1359
-  _globals['_LISTACLSREQUEST']._serialized_start=1361
-  _globals['_LISTACLSREQUEST']._serialized_end=1442
-  _globals['_LISTACLSRESPONSE']._serialized_start=1444
-  _globals['_LISTACLSRESPONSE']._serialized_end=1553
-  _globals['_CHECKACCESSREQUEST']._serialized_start=1555
-  _globals['_CHECKACCESSREQUEST']._serialized_end=1680
-  _globals['_CHECKACCESSRESPONSE']._serialized_start=1683
-  _globals['_CHECKACCESSRESPONSE']._serialized_end=1831
-  _globals['_ALTERQUOTAREQUEST']._serialized_start=1833
-  _globals['_ALTERQUOTAREQUEST']._serialized_end=1918
-  _globals['_ALTERQUOTARESPONSE']._serialized_start=1920
-  _globals['_ALTERQUOTARESPONSE']._serialized_end=2038
-  _globals['_LISTQUOTASREQUEST']._serialized_start=2040
-  _globals['_LISTQUOTASREQUEST']._serialized_end=2059
-  _globals['_LISTQUOTASRESPONSE']._serialized_start=2061
-  _globals['_LISTQUOTASRESPONSE']._serialized_end=2162
-  _globals['_ACCESSSERVICE']._serialized_start=2302
-  _globals['_ACCESSSERVICE']._serialized_end=3058
+  _globals['_ALTERACLSREQUEST']._serialized_start=1077
+  _globals['_ALTERACLSREQUEST']._serialized_end=1216
+  _globals['_ALTERACLSRESPONSE']._serialized_start=1219
+  _globals['_ALTERACLSRESPONSE']._serialized_end=1377
+  _globals['_LISTACLSREQUEST']._serialized_start=1379
+  _globals['_LISTACLSREQUEST']._serialized_end=1460
+  _globals['_LISTACLSRESPONSE']._serialized_start=1462
+  _globals['_LISTACLSRESPONSE']._serialized_end=1571
+  _globals['_CHECKACCESSREQUEST']._serialized_start=1573
+  _globals['_CHECKACCESSREQUEST']._serialized_end=1698
+  _globals['_CHECKACCESSRESPONSE']._serialized_start=1701
+  _globals['_CHECKACCESSRESPONSE']._serialized_end=1849
+  _globals['_ALTERQUOTAREQUEST']._serialized_start=1851
+  _globals['_ALTERQUOTAREQUEST']._serialized_end=1936
+  _globals['_ALTERQUOTARESPONSE']._serialized_start=1938
+  _globals['_ALTERQUOTARESPONSE']._serialized_end=2056
+  _globals['_LISTQUOTASREQUEST']._serialized_start=2058
+  _globals['_LISTQUOTASREQUEST']._serialized_end=2077
+  _globals['_LISTQUOTASRESPONSE']._serialized_start=2079
+  _globals['_LISTQUOTASRESPONSE']._serialized_end=2180
+  _globals['_ACCESSSERVICE']._serialized_start=2320
+  _globals['_ACCESSSERVICE']._serialized_end=3076
 # @@protoc_insertion_point(module_scope)

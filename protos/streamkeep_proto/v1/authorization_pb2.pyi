@@ -80,12 +80,14 @@ class AlterUserRequest(_message.Message):
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
     only_mechanism: _builtins.str
-    """SCRAM-SHA-256 or SCRAM-SHA-512: change only this mechanism's verifier, and ignore `create`. A user exists while
-    they have a verifier.
+    """SCRAM-SHA-256 or SCRAM-SHA-512: add, replace or delete this mechanism's verifier, and ignore `create`. Replacing it
+    deletes the other mechanism's. A user exists while they have a verifier.
     """
     @_builtins.property
     def user(self) -> _metadata_pb2.UserRecord:
-        """The client derives the verifier, so the password is never sent. Without a verifier the user is deleted."""
+        """The client derives the verifier, so the password is never sent. Without a verifier the user is deleted,
+        together with the rules that allow its principal something, and its quotas.
+        """
 
     def __init__(
         self,
@@ -391,8 +393,11 @@ class AlterAclsRequest(_message.Message):
     ADD_FIELD_NUMBER: _builtins.int
     REMOVE_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    IS_COPY_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
+    is_copy: _builtins.bool
+    """The added rules are copies of stored ones, and keep their `skips_internal`. Otherwise it is set wherever it applies."""
     @_builtins.property
     def add(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
         """ACLs to add. Existing ones are skipped."""
@@ -407,10 +412,11 @@ class AlterAclsRequest(_message.Message):
         add: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
         remove: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
         validate_only: _builtins.bool = ...,
+        is_copy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "remove", b"remove", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "is_copy", b"is_copy", "remove", b"remove", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1455,6 +1455,7 @@ class AclRecord(_message.Message):
     PREFIX_FIELD_NUMBER: _builtins.int
     DENY_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
+    SKIPS_INTERNAL_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """`User:` and a name; `User:*` = everybody. From feature level 17 on, also `Group:` and a name."""
     operation: _builtins.str
@@ -1471,6 +1472,10 @@ class AclRecord(_message.Message):
     """The rule forbids the operation, whatever other rules allow."""
     host: _builtins.str
     """The client's IP address, a network in CIDR notation, or `*`."""
+    skips_internal: _builtins.bool
+    """Only for a rule that allows on the topic `*`: it leaves out the topics whose names start with `__`. This is no part
+    of a rule's identity, so a removal ignores it. From feature level 30 on.
+    """
     def __init__(
         self,
         *,
@@ -1481,10 +1486,11 @@ class AclRecord(_message.Message):
         prefix: _builtins.bool = ...,
         deny: _builtins.bool = ...,
         host: _builtins.str = ...,
+        skips_internal: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deny", b"deny", "host", b"host", "name", b"name", "operation", b"operation", "prefix", b"prefix", "principal", b"principal", "resource_type", b"resource_type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deny", b"deny", "host", b"host", "name", b"name", "operation", b"operation", "prefix", b"prefix", "principal", b"principal", "resource_type", b"resource_type", "skips_internal", b"skips_internal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

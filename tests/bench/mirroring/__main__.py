@@ -137,6 +137,7 @@ async def started(folder, distance, nodes):
         )
         for server in source.servers:
             server.address = f"{FAR_HOST}:{server.address.rpartition(':')[2]}"
+            server.flags["authentication"] = "anonymous"
         with distance.far():
             await stack.enter_async_context(source)
         await stack.enter_async_context(destination)

@@ -76,14 +76,6 @@ async def test_a_server_does_not_start_with_settings_that_cannot_work(world):
             await world.start_broker(1)
 
 
-@simulated(authorizer="off")
-async def test_a_server_that_names_super_users_and_ignores_acls_says_so(world):
-    world.brokers[1].kill()
-    with patch("streamkeep_common.access.control._logger") as logger:
-        await world.start_broker(1)
-    assert "ACLs are ignored" in str(logger.warning.call_args)
-
-
 @simulated()
 async def test_deletions_by_topic_id_are_logged_with_the_name(world):
     await world.admin.delete_records({("orders", 0): 0})

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from streamctl.commands.acl.roles import concerns_registry, role_acls
+from streamctl.commands.acl.roles import is_later_addition, role_acls
 from streamkeep import Admin, Producer
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.errors import AuthorizationFailedError
@@ -180,7 +180,7 @@ async def switch_without_the_registry(east, side, left):
             await grant(world, "mirror-source")
             await grant(world, "mirror-destination")
         old = west if side == "west" else east
-        await old.admin.remove_acls(filter(concerns_registry, await old.admin.list_acls()))
+        await old.admin.remove_acls(filter(is_later_addition, await old.admin.list_acls()))
         if left:
             await old.allow("link", f"{left} topic __schemas")
         await old.sleep(0.1)

@@ -88,18 +88,26 @@ def acl() -> None:
 def list_(invocation: Invocation, /, *, principal: str | None, **resources: Any) -> None:
     """List all rules, or those that apply to a principal or to resources, wildcards and prefixes included."""
     from streamctl.connection import ask
-    from streamkeep_common.authorization.authorizer import covers_name
+    from streamkeep.admin.access import stored_acls
+    from streamkeep_common.authorization.authorizer import covers_name, leaves_out
     from streamkeep_common.authorization.validation import check_principal
+    from streamkeep_common.image.access import acl_from_record, wide_stars_in
 
     names = _names(**resources)
     if principal is not None:
         with usage_errors():
             check_principal(principal)
-    rules = ask(invocation, lambda cluster: cluster.admin.list_acls())
+    stored = ask(invocation, lambda cluster: stored_acls(cluster.client))
+    rules, wide_stars = [*map(acl_from_record, stored)], wide_stars_in(stored)
+
+    def applies(rule: Acl) -> bool:
+        asked = names[rule.resource_type]
+        return any(covers_name(rule, name) and not leaves_out(rule, name, wide_stars) for name in asked)
+
     if principal is not None:
         rules = [each for each in rules if each.principal in (principal, "User:*")]
     if any(names.values()):
-        rules = [each for each in rules if any(covers_name(each, name) for name in names[each.resource_type])]
+        rules = [*filter(applies, rules)]
     _show(invocation, rules)
 
 
@@ -118,7 +126,8 @@ def add(invocation: Invocation, /, *, dry_run: bool, **selection: Any) -> None:
     streamctl acl add Group:oidc:sales --role reader --topic orders
     streamctl acl add 'User:*' --operation delete --topic '*' --deny
 
-    The name '*' matches every resource, and 'User:*' every user. Rules take effect within a second.
+    The name '*' matches every resource, and 'User:*' every user. A rule that allows on the topic '*' leaves
+    out the cluster's own topics, which start with __. Rules take effect within a second.
     """
     from streamctl.connection import ask
 
@@ -286,10 +295,10 @@ def _confirm_and_remove(
 
 def _missing(own: Sequence[Acl], named: Sequence[Acl], selection: Mapping[str, Any]) -> str:
     """List the rules that the options name, and that the principal should have had but did not."""
-    from streamctl.commands.acl.roles import concerns_registry
+    from streamctl.commands.acl.roles import is_later_addition
 
     if selection["role"] and not selection["subject"]:  # An earlier version may have added the role.
-        named = [each for each in named if not concerns_registry(each)]
+        named = [each for each in named if not is_later_addition(each)]
     return ", ".join(f"`{each}`" for each in named if each not in own)
 
 

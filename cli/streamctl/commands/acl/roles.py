@@ -18,9 +18,9 @@ from streamkeep_common.authorization.terms import (
     WILDCARD,
     WRITE,
 )
-from streamkeep_common.image.access import Acl
+from streamkeep_common.image.access import Acl, is_allowing_star
 from streamkeep_common.settings.toml_file import read_toml
-from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_common.topics import INTERNAL_PREFIX, SCHEMAS_TOPIC
 
 _ROLES = Path(__file__).parents[2] / "data" / "roles"
 BUILT_IN = {path.stem: path for path in sorted(_ROLES.glob("*.toml"))}
@@ -34,6 +34,7 @@ _FIELDS = {
     "host": str,
     "optional": bool,
     "of_topics": bool,
+    "internal": bool,
 }
 
 
@@ -50,7 +51,12 @@ def role_acls(
         open_types = {rule["resource"] for rule in rules if "name" not in rule}
         if unused := sorted(kind for kind, given in names.items() if given and kind not in open_types):
             raise ValueError(f"--{unused[0]} does not apply to the chosen role; omit the option")
-        return [acl for rule in rules for acl in _expand(rule, principal, names, prefix=prefix, host=host)]
+        return [
+            acl
+            for rule in rules
+            for named in _expand(rule, principal, names, prefix=prefix, host=host)
+            for acl in (_with_internal(named) if rule.get("internal") else [named])
+        ]
     except ValueError as error:
         raise ValueError(f"role {role}: {error}") from None
 
@@ -78,6 +84,8 @@ def _check(rule: Mapping[str, Any]) -> None:
         raise ValueError(f"each rule needs 'operations' and a 'resource' out of {', '.join(OPERATIONS)}")
     if rule.get("of_topics") and (rule["resource"] != SUBJECT or "name" in rule):
         raise ValueError("'of_topics' applies only to a rule for subjects that has no name")
+    if rule.get("internal") and rule["resource"] != TOPIC:
+        raise ValueError("'internal' applies only to a rule for topics")
 
 
 def _expand(
@@ -104,6 +112,11 @@ def _expand(
             )
 
 
+def _with_internal(acl: Acl) -> list[Acl]:
+    """Return the rule, and if it is a star, another for the cluster's own topics, which it leaves out."""
+    return [acl, acl._replace(name=INTERNAL_PREFIX, prefix=True)] if is_allowing_star(acl) else [acl]
+
+
 def _subjects_of(topics: Sequence[str], *, is_prefix: bool) -> Iterator[str]:
     """Yield the names of the subjects under which serializers register the schemas of these topics."""
     for topic in topics:
@@ -121,6 +134,6 @@ def schemas_needed_by(rules: Iterable[Acl]) -> set[Acl]:
     }
 
 
-def concerns_registry(acl: Acl) -> bool:
-    """Return whether a role's rule is one that it did not have before there was a schema registry."""
-    return acl.resource_type == SUBJECT or acl.name == SCHEMAS_TOPIC
+def is_later_addition(acl: Acl) -> bool:
+    """Return whether a role's rule is one that the role lacked in earlier releases."""
+    return acl.resource_type == SUBJECT or acl.name in (SCHEMAS_TOPIC, INTERNAL_PREFIX)

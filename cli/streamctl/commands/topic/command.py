@@ -405,6 +405,7 @@ def delete(
     streamctl topic delete 'test-*' --dry-run    preview
 
     A name may contain the wildcards `*`, `?` or `[...]`. Quote it so that the shell does not expand them.
+    A pattern leaves out the cluster's own topics, unless it starts with `__` as they do.
     """
     from streamctl.commands.topic.changes import check_deleted, deletion_question, deletion_table
     from streamctl.commands.topic.uploading import offer_upload, upload
@@ -412,7 +413,7 @@ def delete(
     from streamctl.reports.affected_jobs import topic_deletion_warnings
     from streamctl.selection.topic_names import listed
 
-    topics = ask(invocation, lambda cluster: listed(cluster, names))
+    topics = ask(invocation, lambda cluster: listed(cluster, names, to_change=True))
     for warning in ask(
         invocation, lambda cluster: topic_deletion_warnings(cluster, {it.name for it in topics})
     ):

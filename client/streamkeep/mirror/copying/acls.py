@@ -5,12 +5,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from typing import NamedTuple
 
+from streamkeep.admin.access import copy_acls
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.mirror import planning
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.copying.destination import Destination
 from streamkeep.mirror.sources.source import Source
-from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
+from streamkeep_common.image.access import (
+    Acl,
+    acl_from_record,
+    acl_to_record,
+    is_allowing_star,
+    stored_record,
+)
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls
 
@@ -68,6 +75,7 @@ class AclCopier:
         """When the source had the ACLs that were last applied completely."""
         self._to_add: list[Acl] = []
         self._to_remove: list[Acl] = []
+        self._wide_stars: frozenset[Acl] = frozenset()
         self._config = config
         self._source = source
         self._destination = destination
@@ -87,6 +95,8 @@ class AclCopier:
         of_link = (each for each in destination.topics.values() if each.mirror.link == destination.link)
         promoted = {each.name for each in of_link if each.mirror.state not in MIRROR_STATES}
         to_add, to_remove = planning.acl_changes(self._config, theirs, ours, self._known.added, promoted)
+        if any(map(is_allowing_star, to_add)):
+            self._wide_stars = await self._source.wide_stars()
         self._to_add, self._to_remove = next_changes(to_add, to_remove)
         self._read_ms = asked_ms if max(len(to_add), len(to_remove)) <= ACLS_AT_A_TIME else 0
         added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
@@ -100,7 +110,9 @@ class AclCopier:
         to_add, to_remove, read_ms = self._to_add, self._to_remove, self._read_ms
         self._to_add, self._to_remove, self._read_ms = [], [], 0
         if to_add:
-            await self._admin.add_acls(to_add)
+            await copy_acls(
+                self._destination.client, [stored_record(each, self._wide_stars) for each in to_add]
+            )
         if to_remove:
             await self._admin.remove_acls(to_remove)
         self._known = self._known._replace(added=self._known.added.difference(to_remove))

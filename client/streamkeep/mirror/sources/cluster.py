@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence, Set
 from streamkeep._cluster.broker_choice import preferred_brokers
 from streamkeep._cluster.client import Client
 from streamkeep._cluster.routing import Asked, ask_leaders
+from streamkeep.admin.access import stored_acls
 from streamkeep.admin.settings import chosen_settings
 from streamkeep.admin.users import ExportedUsers, password_ids
 from streamkeep.mirror.catalog import Catalog, admin_of, groups_with_members
@@ -19,7 +20,7 @@ from streamkeep.mirror.sources.packed import PointTaker
 from streamkeep.mirror.sources.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep_common.errors import StreamkeepError, UnavailableError, raise_if_error
 from streamkeep_common.holds import hold_of
-from streamkeep_common.image.access import Acl
+from streamkeep_common.image.access import Acl, wide_stars_in
 from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import KIB
 from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
@@ -99,6 +100,9 @@ class ClusterSource:
 
     async def list_acls(self) -> list[Acl]:
         return await self._admin.list_acls()
+
+    async def wide_stars(self) -> frozenset[Acl]:
+        return wide_stars_in(await stored_acls(self._client))
 
     async def password_ids(self) -> dict[str, bytes]:
         return await password_ids(self._client)

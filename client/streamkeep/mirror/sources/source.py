@@ -113,6 +113,9 @@ class Source(Protocol):
 
     async def list_acls(self) -> list[Acl]:
         """Return all ACLs."""
+
+    async def wide_stars(self) -> frozenset[Acl]:
+        """Return the ACLs for the topic `*` that also allow something on the source's own topics."""
         ...
 
     async def password_ids(self) -> dict[str, bytes]:

@@ -136,6 +136,9 @@ class KafkaSource:
     async def list_acls(self) -> list[Acl]:
         raise UnsupportedFeatureError("ACLs cannot be copied from Kafka")
 
+    async def wide_stars(self) -> frozenset[Acl]:
+        raise UnsupportedFeatureError("ACLs cannot be copied from Kafka")
+
     async def password_ids(self) -> dict[str, bytes]:
         raise UnsupportedFeatureError("the users of Kafka cannot be listed")
 

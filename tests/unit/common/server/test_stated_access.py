@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.server.stated_access import check_access_is_stated
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
-from streamkeep_common.settings.listeners import check_access_is_stated
 from tests.support.release import PACKAGES, RELEASE, unpack_packages
 
 TLS = {"tls_certificate_file": "a.crt", "tls_key_file": "a.key", "tls_ca_file": "ca.crt"}
