@@ -31,7 +31,7 @@ _HARMLESS = frozenset(
 _NO_LIMIT = "a queue here has no limit, and drops no message to make room"
 _DEAD_LETTERS = "a rejected message becomes a dead letter, which `streamctl queue dead` lists"
 _INSTEAD = {
-    EXPIRES: "a queue stays until it is deleted, unless it has auto_delete",
+    EXPIRES: "a queue stays until it is deleted, and one with auto_delete until it is empty and unused",
     "x-max-length": _NO_LIMIT,
     "x-max-length-bytes": _NO_LIMIT,
     "x-overflow": _NO_LIMIT,

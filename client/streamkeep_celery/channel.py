@@ -30,6 +30,7 @@ from streamkeep_celery.intake import Intake, Lane, Outcome, Task, opened, store_
 from streamkeep_celery.letters import Letter
 from streamkeep_celery.mailboxes import Mailbox
 from streamkeep_celery.publishing import publish, warn_of_priorities
+from streamkeep_celery.routes import is_for_monitoring
 
 Settle = Callable[[Outcome], None]
 
@@ -118,6 +119,8 @@ class Channel(base.StdChannel):
     def _count(self, queue: str) -> tuple[int, int]:
         if (mailbox := self._declarations.mailbox(queue)) is not None:
             return len(mailbox), 0
+        if is_for_monitoring(queue) and self._declarations.has_queue(queue):
+            return 0, 0  # Each worker asks this before it binds its mailbox.
         try:
             return self._cluster.topics.count(queue)
         except UnknownTopicError:
@@ -202,6 +205,8 @@ class Channel(base.StdChannel):
         else:
             source = self._intake.add(queue, consumer_tag)
         self._consumers[consumer_tag] = _Consumer(queue, source, callback, not no_ack)
+        if not isinstance(source, Mailbox):
+            self._declarations.note_consumer(queue)
         self._ring()
         return consumer_tag
 
@@ -221,6 +226,7 @@ class Channel(base.StdChannel):
             return self._from_mailbox(mailbox, needs_ack=not no_ack)
         if queue not in self._getters:
             self._getters[queue] = self._cluster.join(queue)
+            self._declarations.note_consumer(queue)
         while jobs := self._getters[queue].take(1, timeout_ms=100):
             if (task := opened(self._cluster, jobs[0])) is None:
                 continue

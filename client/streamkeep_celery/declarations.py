@@ -12,6 +12,7 @@ from typing import Any
 
 from kombu.exceptions import ChannelError
 
+from streamkeep_celery import temporary
 from streamkeep_celery.arguments import EXPIRES, MESSAGE_TTL, check_arguments, message_ttl_ms
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.errors import RefusedError
@@ -23,6 +24,7 @@ from streamkeep_celery.routes import (
     is_for_mailbox,
     is_for_monitoring,
     is_for_results,
+    is_worker_direct,
     topics_for,
 )
 
@@ -35,6 +37,8 @@ class Declarations:
         self._exchange_types: dict[str, str] = {}
         self._is_temporary: dict[str, bool] = {}
         self._mailboxes: dict[str, Mailbox] = {}
+        self._consumed_temporary: set[str] = set()
+        self._expiring: set[str] = set()
 
     @property
     def _cluster(self) -> Cluster:
@@ -62,16 +66,23 @@ class Declarations:
         self._cluster.bindings.remove(self._bindings_of_exchange(exchange))
 
     def declare_queue(self, queue: str, arguments: Mapping[str, Any] | None, *, is_temporary: bool) -> None:
-        # A queue that ends with its last consumer needs no expiry.
+        # A mailbox ends with its consumer, and needs no expiry. Only a binding shows that this is one.
         honoured = [MESSAGE_TTL, EXPIRES] if is_temporary or is_for_monitoring(queue) else [MESSAGE_TTL]
         check_arguments(f"queue {queue!r}", arguments, *honoured)
         if is_temporary and is_for_results(queue):
             self._cluster.feeds.expect_results(queue)
             return
         self._is_temporary[queue] = is_temporary
-        # As on Redis, a busy worker or monitor still gets its commands and events.
-        if (ttl_ms := message_ttl_ms(queue, arguments)) is not None and not is_for_monitoring(queue):
+        if is_for_monitoring(queue):  # As on Redis, a busy worker or monitor still gets all its messages.
+            return
+        (self._expiring.discard if (arguments or {}).get(EXPIRES) is None else self._expiring.add)(queue)
+        if (ttl_ms := message_ttl_ms(queue, arguments)) is not None:
             self._cluster.bindings.ttls_ms[queue] = ttl_ms
+
+    def _check_work_queue(self, queue: str) -> None:
+        """Refuse what only a mailbox may be declared with."""
+        if queue in self._expiring:
+            check_arguments(f"queue {queue!r}", {EXPIRES: True})
 
     def has_queue(self, queue: str) -> bool:
         return queue in self._is_temporary
@@ -80,6 +91,7 @@ class Declarations:
         exchange_type = self._exchange_types.get(exchange, "direct")
         is_temporary = self._is_temporary.get(queue, False)
         if not is_for_mailbox(queue, exchange, exchange_type, is_temporary=is_temporary):
+            self._check_work_queue(queue)
             self._cluster.bindings.declare(Binding(exchange, exchange_type, pattern, queue))
             return
         binding = Binding(exchange, exchange_type, pattern, None)
@@ -97,12 +109,19 @@ class Declarations:
             self._cluster.bindings.remove([each for each in self._bindings_of_queue(queue) if is_meant(each)])
 
     def mailbox(self, queue: str) -> Mailbox | None:
-        """Return the queue's mailbox, or None for a work queue."""
+        """Return the queue's mailbox, or None for a work queue. Every use of a queue asks this first."""
         if queue in self._mailboxes:
             return self._mailboxes[queue]
         if is_for_results(queue) and not self.has_queue(queue) and not self._cluster.bindings.of_queue(queue):
             return self._cluster.feeds.results(queue)
+        self._check_work_queue(queue)
         return None
+
+    def note_consumer(self, queue: str) -> None:
+        """Call this after joining a work queue."""
+        if self._is_temporary.get(queue) or is_worker_direct(queue):
+            self._consumed_temporary.add(queue)
+            temporary.note_consumer(self._cluster, queue)
 
     def delete_queue(self, queue: str) -> int:
         """Remove a queue's bindings and messages, and return the number of those. A topic stays."""
@@ -114,6 +133,7 @@ class Declarations:
             count = self._cluster.topics.purge(queue)
             self._cluster.bindings.remove(self._bindings_of_queue(queue))
         self._is_temporary.pop(queue, None)
+        self._expiring.discard(queue)
         self._cluster.bindings.ttls_ms.pop(queue, None)
         return count
 
@@ -123,6 +143,9 @@ class Declarations:
             self.delete_queue(queue)
 
     def close(self) -> None:
+        """Call this after closing the connection's channels."""
+        consumed, self._consumed_temporary = self._consumed_temporary, set()
+        temporary.delete_unused(self._cluster, consumed, are_own=True)
         for queue in list(self._mailboxes):
             self.close_mailbox(queue)
 

@@ -18,6 +18,7 @@ from streamkeep.errors import (
     BatchTooLargeError,
     BufferFullError,
     DeliveryTimeoutError,
+    GroupNotEmptyError,
     NotEnoughReplicasError,
     StreamkeepError,
     TopicExistsError,
@@ -198,6 +199,7 @@ class Topics:
     def count(self, queue: str) -> tuple[int, int]:
         """Return how many tasks wait in a queue, and how many workers it has. Raises UnknownTopicError."""
         topic = self._names.of_queue(queue)
+        self._wait_until_counted(topic)
         try:
             info = self._admin.describe_queue(topic)
         except UnknownGroupError:
@@ -218,7 +220,6 @@ class Topics:
         except UnknownTopicError:
             self._check_not_hidden(topic)
             return 0
-        self._wait_until_counted(topic)
         waiting, _workers = self.count(queue)
         # For a moment, the queue's broker still counts the tasks that an earlier purge has deleted.
         count = min(waiting, self._stored_records(topic))
@@ -238,6 +239,35 @@ class Topics:
                 if info.backlog + sum(each.read_offset for each in info.partitions) >= total:
                     return
                 time.sleep(COUNT_POLL_S)
+
+    def delete_if_unused(self, queue: str, *, only_if_new: bool) -> bool:
+        """Delete a queue that has no workers, unfinished tasks or dead letters. Returns whether it did.
+
+        A queue is new until it gets its first task.
+        """
+        topic = self._names.of_queue(queue)
+        try:
+            info = self._admin.describe_queue(topic)
+        except UnknownGroupError:
+            info = None
+        if info is not None and (info.members or info.leased or info.waiting or info.blocked or info.dead):
+            return False
+        with suppress(UnknownTopicError):
+            # The queue's backlog would miss the latest tasks, so the topic is asked, as late as possible.
+            if info is None or only_if_new:
+                unread = self._stored_records(topic)
+            else:
+                ends = self._admin.list_topic_offsets([topic], "latest").values_or_raise().values()
+                unread = sum(each.offset for each in ends) - sum(each.read_offset for each in info.partitions)
+            if unread:
+                return False
+            self._admin.delete_topic(topic)
+        # The work queue goes last. Without it, the topic's finished tasks would run again.
+        try:
+            self._admin.delete_queue(topic)
+        except (UnknownGroupError, GroupNotEmptyError) as error:
+            return isinstance(error, UnknownGroupError)  # Otherwise a new worker creates the topic again.
+        return True
 
     def _check_not_hidden(self, topic: str) -> None:
         """A topic that ACLs hide appears to be missing. Only a client that may create it can tell."""

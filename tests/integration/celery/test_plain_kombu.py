@@ -6,10 +6,12 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from celery.utils import worker_direct
 from kombu import Connection, Exchange, Queue, uuid
 from kombu.common import oid_from
 from kombu.exceptions import OperationalError
 
+from streamkeep.blocking import Admin
 from streamkeep.testing import Cluster
 from streamkeep_celery import RefusedError, channel
 from streamkeep_celery.cluster import close_clusters
@@ -72,8 +74,54 @@ def test_a_binding_holds_for_all_senders_from_its_declaration(connection, exchan
 
 def test_a_declaration_counts_the_messages(connection):
     assert tuple(Queue("jobs")(connection).queue_declare()) == ("jobs", 0, 0)
-    send(connection, 1)
-    until(lambda: Queue("jobs")(connection).queue_declare().message_count == 1)
+    for count in range(1, 6):
+        send(connection, count)
+        assert Queue("jobs")(connection).queue_declare(passive=count % 2 == 0).message_count == count
+
+
+def queues_of(cluster, connection):
+    """Return the names of the application's topics and work queues, without the transport's own."""
+    with Admin(cluster.bootstrap) as admin:
+        names = [*(each.name for each in admin.list_topics()), *admin.list_queues()]
+    prefix = f"{connection.virtual_host}."
+    return sorted(each.removeprefix(prefix) for each in names if each.startswith(prefix) and "._" not in each)
+
+
+def test_a_temporary_queue_goes_when_it_has_neither_consumers_nor_messages(cluster, connection):
+    queue, route = Queue("brief", "feeds", "a", auto_delete=True), {"routing_key": "a", "exchange": "feeds"}
+    with in_another_process(connection) as staying:
+        consumer = staying.Consumer([queue], on_message=lambda _: None)
+        consumer.consume()
+        with in_another_process(connection) as leaving:
+            leaving.Consumer([queue]).consume()
+        assert len(queues_of(cluster, connection)) == 2
+        send(connection, "waits", **route)
+    with in_another_process(connection) as last:
+        assert receive(last, queue) == ["waits"]
+    assert queues_of(cluster, connection) == []
+    assert connection.connection.cluster.bindings.known() == set()
+
+
+def test_a_workers_own_queue_outlasts_it_only_if_it_has_got_tasks(cluster, connection):
+    with in_another_process(connection) as worker:
+        worker.Consumer([worker_direct("pod@host")]).consume()
+    assert queues_of(cluster, connection) == []
+    send(connection, "waits", "pod@host", exchange="C.dq2", headers={"task": "work"})
+    with in_another_process(connection) as worker:
+        assert receive(worker, worker_direct("pod@host")) == ["waits"]
+    assert len(queues_of(cluster, connection)) == 2
+    with in_another_process(connection) as worker:
+        worker.Consumer([worker_direct("next@host")]).consume()
+    assert queues_of(cluster, connection) == []
+
+
+def test_the_queue_of_a_killed_consumer_goes_when_the_next_one_starts(cluster, connection):
+    killed = in_another_process(connection)
+    killed.Consumer([Queue("first", auto_delete=True)]).consume()
+    killed.default_channel.close()  # It leaves the queue, and does nothing more.
+    connection.Consumer([Queue("second", auto_delete=True)]).consume()
+    assert queues_of(cluster, connection) == ["second", "second"]
+    killed.close()
 
 
 @pytest.mark.parametrize(
@@ -81,6 +129,7 @@ def test_a_declaration_counts_the_messages(connection):
     [
         (Queue("jobs", max_length=1), "max_length"),
         (Queue("jobs", expires=60), "expires"),
+        (Queue("jobs", expires=60, auto_delete=True), "expires"),
         (Queue("jobs", queue_arguments={"x-overflow": "reject-publish"}), "x-overflow"),
         (Queue("jobs", Exchange("jobs", arguments={"alternate-exchange": "rest"})), "alternate-exchange"),
         (Queue("jobs", consumer_arguments={"x-priority": 5}), "x-priority"),
