@@ -1,5 +1,5 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
-.PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
+.PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite celery-differential periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-defaults streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
@@ -141,6 +141,10 @@ streams-foreign-keys: setup ## Flights joined to changing planes while a process
 # ONLY is an expression for pytest's -k.
 celery-suite: setup ## Celery's own integration tests, on Redis and on Streamkeep; needs micromamba (ONLY)
 	$(BIN)/python -m tests.trials.celery.suite $(if $(ONLY),--only "$(ONLY)")
+
+# POOL is one of prefork, threads, gevent and solo.
+celery-differential: setup ## Generated Celery programs, on Redis and on Streamkeep; needs micromamba (FROM, SEEDS, POOL)
+	$(BIN)/python -m tests.trials.celery.differential --from $(or $(FROM),0) --seeds $(or $(SEEDS),200) $(if $(POOL),--pool $(POOL))
 
 celery: setup ## Celery's tasks while workers and servers are killed, Flower, and waiting ETAs; needs micromamba and Chromium (TASKS, ETAS)
 	$(BIN)/python -m tests.trials.celery.kills $(if $(TASKS),--tasks $(TASKS)) $(if $(ETAS),--etas $(ETAS))
