@@ -64,6 +64,11 @@ def bucket_options(function: F, *, prefix: str = "tier", whose: str = "bucket") 
     )(function)
 
 
+latest_option = click.option(
+    "--latest",
+    is_flag=True,
+    help="Add the later uploads even if they divide transactions, or to a chosen backup.",
+)
 _name_option = click.option("--name", metavar="BACKUP", help="This backup instead of the newest (whole) one.")
 
 
@@ -191,7 +196,7 @@ def verify(
 @click.option(
     "--no-recheck",
     is_flag=True,
-    help="Check only the sizes of objects that were copied before, without reading them.",
+    help="Check only that the objects of earlier copies are there, without reading them.",
 )
 @bucket_options
 @partial(bucket_options, prefix="destination", whose="destination")
@@ -275,8 +280,8 @@ def prune(invocation: Invocation, /, *, url: str | None, dry_run: bool, yes: boo
     The newest whole copy always stays, and a copy may be running meanwhile. Nothing is deleted in a cluster's
     own folder, or if a manifest is unreadable. If interrupted, run this again.
 
-    A restored cluster's copies count together with those of the cluster that it has replaced, whose newest
-    whole copy stays unless you name it.
+    A restored cluster's copies are counted apart from those of its predecessor, so that a rehearsal displaces
+    none. Remove a lost cluster's last copies with --name.
 
     \b
     streamctl backup prune s3://vault/prod --keep 3 --older-than 30d
@@ -315,7 +320,7 @@ def _extent(report: PruneReport) -> str:
 @click.option("--topic-id", type=click.UUID, metavar="ID", help="Choose among the topics that had that name.")
 @click.option("--from-manifests", is_flag=True, help="Use what each --topic has uploaded, and no backup.")
 @click.option("--as", "rename_to", metavar="NAME", help="Give the one --topic this name.")
-@click.option("--latest", is_flag=True, help="Add what was uploaded later, even parts of transactions.")
+@latest_option
 @click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
 @click.option(
     "--skip",
@@ -342,6 +347,9 @@ def restore(
     **options: Any,
 ) -> None:
     """Restore a backup from the bucket at URL into this cluster, with its offsets, groups and queues.
+
+    Without --name or --at, it adds what was uploaded after the newest backup. If that may divide
+    transactions, it stops, and you choose between --latest and --name.
 
     A restore never overwrites records, and never writes to URL. The topics can be neither read nor written
     until it has finished. If it is interrupted, run it again. Without --topic, it also restores the ACLs, the
@@ -388,12 +396,13 @@ def restore_with_plan(
     if plan.topics:
         confirm_change(invocation, f"Restore {counted(len(plan.topics), 'topic')} here?", yes=yes)
     name = None if plan.is_from_manifests else plan.backup.name
-    options["from_manifests"] = plan.is_from_manifests
+    options |= {"from_manifests": plan.is_from_manifests, "latest": plan.has_later_uploads}
     try:
         with show_progress("restoring") as progress:
             report = ask(invocation, partial(run, name=name, progress=progress))
     except KeyboardInterrupt:
         again = "run this command again" + (f" with --name {name}" if name else "")
+        again += " --latest" if plan.has_later_uploads else ""
         note(f"interrupted: topics may be incomplete and unusable; to finish, {again}")
         raise
     shown = set(plan.details)
@@ -465,6 +474,7 @@ def _show_plan(report: RestoreReport, skip: int) -> None:
         topics, groups = counted(len(report.topics), "topic"), counted(len(report.groups), "group")
         access = f"{counted(report.acls, 'ACL')} and {counted(report.quotas, 'quota')}"
         source = backup_text(report.backup)
+        source += " with its later uploads" if report.has_later_uploads else ""
         if report.is_from_manifests:
             until = time_text(report.backup.time_ms)
             source = f"what cluster {report.backup.cluster_id} has uploaded until {until}"

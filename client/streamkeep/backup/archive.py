@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Container, Iterable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self, TypeVar
 
 from streamkeep.backup import findings, stored
 from streamkeep.backup.lineage import ClusterBackups, Lineage, describe_choices, lineage_of
-from streamkeep.backup.pieces import Piece, chunks_in, later_pieces, pieces_of, salvaged_pieces
+from streamkeep.backup.pieces import Piece, chunks_in, pieces_of, salvaged_pieces
 from streamkeep.backup.reports import BackupError, BackupInfo, NoBackupError, Progress, UnreadableObjectError
 from streamkeep.backup.verdicts import Judged, Verdict, verdict_of
 from streamkeep.mirror.logs.frames import Chunk
@@ -42,12 +42,11 @@ from streamkeep_common.tier.names import (
     BACKUPS_FOLDER,
     is_marker_name,
     parse_delay_name,
+    parse_manifest_name,
     parse_topic_folder,
     partition_folder,
-    topic_folder_name,
 )
 from streamkeep_common.tier.sealing import unseal
-from streamkeep_common.tier.sweep import manifests_in
 from streamkeep_proto.v1.backup_pb2 import StoredBackup
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
 from streamkeep_proto.v1.records_pb2 import LogSegment
@@ -118,7 +117,7 @@ class Archive:
         if backup is None:
             which = f" named {name}" if name is not None else "" if at_ms is None else " as old as that"
             raise NoBackupError(f"{self.bucket.url} has no backup{which}")
-        backup.lineage = lineage.folders
+        backup.lineage, backup.rivals = lineage.folders, lineage.rivals
         newer = (each for each in lineage.empty if each.newest.time_ms > backup.info.time_ms)
         backup.findings += (findings.EMPTY_PASSED_OVER(item=each.folder) for each in newer)
         return backup
@@ -148,7 +147,25 @@ class Archive:
 
     async def _clusters(self, listed: list[ListedBackup]) -> list[ClusterBackups]:
         folders = sorted({each.folder for each in listed})
-        return [await self._cluster(it, [each for each in listed if each.folder == it]) for it in folders]
+        clusters = [await self._cluster(it, [each for each in listed if each.folder == it]) for it in folders]
+        replaced = {each.folder for cluster in clusters for each in cluster.predecessors}
+        return [
+            replace(each, uploaded_ms=await self._last_upload_ms(each.folder))
+            if each.name in replaced and each.newest.expires_ms is not None  # Nothing uploads to a copy.
+            else each
+            for each in clusters
+        ]
+
+    async def _last_upload_ms(self, folder: str) -> int:
+        """Return when a cluster last uploaded, by its own clock. The bucket's times change if it is moved."""
+        listing = [
+            it for it in await self.objects_in(folder) if parse_manifest_name(it.name.rpartition("/")[2])
+        ]
+        for each in sorted(listing, key=lambda it: it.modified_ms, reverse=True):
+            with suppress(UnreadableObjectError):  # the one before it may tell as much
+                if objects := (await self.manifest(each.name)).manifest.objects:
+                    return max(entry.upload_time_ms for entry in objects)
+        return 0
 
     async def _cluster(self, folder: str, listed: list[ListedBackup]) -> ClusterBackups:
         """Read a folder's backups, down to the newest that is not empty. A damaged one may have records."""
@@ -400,7 +417,13 @@ class Backup:
         self.lineage = [folder]
         """The folders of the history in which `Archive.find` has found it, oldest first."""
         self.topic_ids = {each.topic: each.topic_id for each in backup.point.topics}
+        self.rivals: list[ClusterBackups] = []
+        """As in the Lineage in which `Archive.find` has found it."""
         self.is_stored = True
+        self.is_continued = False
+        """Whether it has been given the records that were uploaded after it."""
+        self.unsaved_topics: set[str] = set()
+        """The topics that come from their uploads alone."""
         self._archive = archive
         self._topics = {
             it.topic: (it.topic_id, saved)
@@ -423,10 +446,15 @@ class Backup:
         """Write the backup's own object, which makes it visible."""
         await self.put(stored.key_of(self.info.name), stored.encode(self.stored))
 
+    def pointer_of(self, partition: TopicPartition) -> TierRecord:
+        """Return the partition's pointer, which is empty if the backup has no records of it."""
+        pointers = self._topics[partition.topic][1].pointers
+        return pointers[partition.partition] if partition.partition < len(pointers) else TierRecord()
+
     def manifest_name(self, partition: TopicPartition) -> str:
         """Return the key of the partition's manifest, or "" if the backup has no records of it."""
-        name = self._topics[partition.topic][1].pointers[partition.partition].manifest
-        return name and f"{self._folder_of(partition)}/{name}"
+        name = self.pointer_of(partition).manifest
+        return name and f"{self.folder_of(partition)}/{name}"
 
     async def loss(self, sizes: Mapping[str, int], *, checks_objects: bool) -> str:
         """Say if a manifest is gone or, with `checks_objects`, an object. `sizes` is a listing."""
@@ -460,13 +488,13 @@ class Backup:
         point, key = self.partitions[partition], self.manifest_name(partition)
         if not key:
             return []
-        pointer = self._topics[partition.topic][1].pointers[partition.partition]
+        pointer = self.pointer_of(partition)
         try:
             manifest = covered_by((await self._manifest(key)).manifest, pointer)
         except UnreadableObjectError as error:
             if may_lack_manifest:
                 found = await self._salvage(partition, pointer)
-                return salvaged_pieces(partition, self._folder_of(partition), found, point, error.message)
+                return salvaged_pieces(partition, self.folder_of(partition), found, point, error.message)
             failure = Piece(partition, key, None, point.log_start_offset, point.end_offset).error(
                 error.message
             )
@@ -474,10 +502,10 @@ class Backup:
             if self.info.expires_ms:
                 failure.advice += " If the backup has expired, try --topic with --from-manifests."
             raise failure from None
-        return pieces_of(partition, self._folder_of(partition), manifest, point)
+        return pieces_of(partition, self.folder_of(partition), manifest, point)
 
     async def _salvage(self, partition: TopicPartition, pointer: TierRecord) -> TierManifest:
-        archive, folder, found = self._archive, self._folder_of(partition), []
+        archive, folder, found = self._archive, self.folder_of(partition), []
         listing = await archive.request(partial(archive.bucket.list_objects, self.folder + folder))
         for name in salvage.candidates((each.name.rpartition("/")[2] for each in listing), pointer):
             with suppress(UnreadableObjectError, CorruptLogError):  # its offsets are then a gap
@@ -486,7 +514,7 @@ class Backup:
 
     async def manifest_keys(self, partition: TopicPartition) -> list[str]:
         """Return the keys of the partition's manifest and of its bases."""
-        key, folder = self.manifest_name(partition), self._folder_of(partition)
+        key, folder = self.manifest_name(partition), self.folder_of(partition)
         return [f"{folder}/{each.name}" for each in (await self._manifest(key)).parts] if key else []
 
     async def rows(self, topic: str) -> dict[bytes, bytes]:
@@ -500,49 +528,11 @@ class Backup:
                     rows.update(zip(columns.keys or (), columns.values, strict=False))
         return {key: value for key, value in rows.items() if key is not None and value is not None}
 
-    async def with_added_partitions(self, topics: Container[str]) -> tuple[Backup, dict[str, int]]:
-        """Return a backup that also has, as empty ones, the partitions that `topics` got after it was made.
-
-        Also returns the new partition count of each topic that has grown.
-        """
-        archive, grown, backup = self._archive, {}, StoredBackup()
-        backup.CopyFrom(self.stored)
-
-        async def grow(number: int) -> None:
-            point, saved = backup.point.topics[number], backup.topics[number]
-            folder = self.folder + topic_folder_name(point.topic, point.topic_id)
-            count = await archive.count_partitions(folder)
-            while len(point.partitions) < count:
-                point.partitions.add()
-                saved.pointers.add()
-                grown[point.topic] = count
-
-        await in_parallel(grow, [at for at, each in enumerate(backup.point.topics) if each.topic in topics])
-        return Backup(archive, self.folder, self.info.name, backup), dict(sorted(grown.items()))
-
-    async def with_later_pieces(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
-        """Return `pieces`, and the objects that were uploaded after the partition's restore point."""
-        folder, point = self._folder_of(partition), self.partitions[partition]
-        listing = await self._archive.request(
-            partial(self._archive.bucket.list_objects, self.folder + folder)
-        )
-        names = manifests_in(each.name.rpartition("/")[2] for each in listing)
-        by_token, newest_first = {each.token: each for each in names}, []
-        oldest = self._topics[partition.topic][1].pointers[partition.partition].generation
-        name = by_token.pop(names[0].token) if names else None
-        while name is not None and name.generation >= oldest:
-            newest_first.append(manifest := (await self._manifest(f"{folder}/{name}")).manifest)
-            # A compacted topic's newest manifest may lack tombstones that an earlier one has.
-            if manifest.start_offset <= point.end_offset and manifest.compacted_end <= point.end_offset:
-                break
-            name = by_token.pop(name.parent, None)
-        return pieces + later_pieces(partition, folder, newest_first[::-1], point)
-
     async def unlisted(self, partition: TopicPartition, pieces: list[Piece]) -> list[Piece]:
         """Return the pieces whose object the bucket does not list with the right size."""
         if not pieces:
             return []
-        archive, folder = self._archive, self.folder + self._folder_of(partition)
+        archive, folder = self._archive, self.folder + self.folder_of(partition)
         sizes = {
             it.name: it.size for it in await archive.request(partial(archive.bucket.list_objects, folder))
         }
@@ -571,7 +561,8 @@ class Backup:
     async def _manifest(self, key: str) -> Loaded:
         return await self._archive.manifest(self.folder + key)
 
-    def _folder_of(self, partition: TopicPartition) -> str:
+    def folder_of(self, partition: TopicPartition) -> str:
+        """Return the folder of the partition's objects, relative to the cluster's."""
         topic_id = self._topics[partition.topic][0]
         return partition_folder("", partition.topic, topic_id, partition.partition).removeprefix("/")
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 from uuid import UUID
 
 from streamkeep.backup import findings, stored
 from streamkeep.backup.archive import Archive, Backup, ListedBackup
-from streamkeep.backup.lineage import lineage_of
+from streamkeep.backup.lineage import ClusterBackups, Lineage, describe_choices, lineage_of
 from streamkeep.backup.reports import BackupError, NoBackupError
 from streamkeep.backup.uploads import uploads_as_backup
 from streamkeep.backup.verdicts import Verdict
@@ -59,10 +59,13 @@ async def choose_backup(
     """
     backup = await _usual_backup(archive, choice)
     if backup is None:
-        folders = await _folders_with(archive, choice.topics, cluster)
+        lineage = await _lineage_with(archive, choice.topics, cluster)
+        folders, rivals = lineage.folders, lineage.rivals
     else:
         folders = _continued(backup.lineage, cluster) if choice.allows_manifests else backup.lineage
-    _refuse_a_rehearsal(archive, folders, cluster.cluster_id)
+        rivals = [] if backup.folder == folders[0] and choice.is_in(backup) else backup.rivals
+    _refuse_own_rehearsal(archive, folders, cluster.cluster_id)
+    refuse_a_rehearsal(archive, rivals, cluster)
     history = _History(archive, folders)
     await history.read_uploads(choice.topics if choice.topics or backup is None else backup.info.topics)
     if backup is None or not choice.is_in(backup):
@@ -74,7 +77,23 @@ async def choose_backup(
     return backup
 
 
-def _refuse_a_rehearsal(archive: Archive, folders: list[str], cluster_id: str) -> None:
+def refuse_a_rehearsal(
+    archive: Archive, rivals: Sequence[ClusterBackups], cluster: DescribeTierResponse
+) -> None:
+    """Raise BackupError if the last rival may be a rehearsal, unless `cluster` is or continues it."""
+    if not rivals:
+        return
+    last = rivals[-1]
+    is_continued = any(each.folder == last.name for each in cluster.predecessors)
+    if last.newest.cluster_id != cluster.cluster_id and not is_continued:
+        raise BackupError(
+            f"{archive.bucket.url} has backups of several clusters, and the one in {last.folder} may be "
+            "only a rehearsal, because it was restored less than a week before its last backup",
+            advice=f"Add the real cluster's folder to the URL: {describe_choices(rivals)}.",
+        )
+
+
+def _refuse_own_rehearsal(archive: Archive, folders: list[str], cluster_id: str) -> None:
     """Raise BackupError if the history says that the cluster has been replaced, although it answers."""
     own = [each for each in folders if each.startswith(cluster_id)]
     if own and own[-1] != folders[-1]:
@@ -106,9 +125,7 @@ def _lacking(backup: Backup, choice: Choice) -> str:
     return listed(set(choice.topics).difference(backup.topic_ids)) or "the topic with that id"
 
 
-async def _folders_with(
-    archive: Archive, topics: Collection[str], cluster: DescribeTierResponse
-) -> list[str]:
+async def _lineage_with(archive: Archive, topics: Collection[str], cluster: DescribeTierResponse) -> Lineage:
     """Return the folders to which any of the topics has uploaded, which must be of one history."""
     folders = [
         each
@@ -121,15 +138,15 @@ async def _folders_with(
             advice=_CHECK_NAME,
         )
     if len(folders) == 1:
-        return folders
-    lineage = lineage_of(await archive.clusters())
-    history = _continued([] if lineage is None else lineage.folders, cluster)
+        return Lineage(folders)
+    lineage = lineage_of(await archive.clusters()) or Lineage([])
+    history = _continued(lineage.folders, cluster)
     if not set(folders) <= set(history):
         raise BackupError(
             f"{archive.bucket.url} has {listed(topics)} of several clusters: {' '.join(folders)}",
             advice="Add one cluster's folder to the URL.",
         )
-    return history
+    return Lineage(history, rivals=lineage.rivals)
 
 
 async def _uploaded_ids(archive: Archive, folder: str, topics: Collection[str]) -> dict[str, set[bytes]]:

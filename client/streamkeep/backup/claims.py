@@ -35,7 +35,10 @@ _logger = get_logger(__name__)
 
 @asynccontextmanager
 async def claimed(archive: Archive, folder: str, name: str, keys: Collection[str]) -> AsyncIterator[None]:
-    """Protect these keys of the backup `name` from every prune while the block runs."""
+    """Protect these keys of the backup `name` from every prune while the block runs, which must store it.
+
+    The claim lasts until listings show the backup. A prune that saw neither would delete what it shares.
+    """
     key = f"{folder}{BACKUPS_FOLDER}/{name}.{new_token(archive.rng)}{_CLAIM}"
     async with _announced(archive, key, "\n".join(keys).encode()) as claim:
         began_s, has_waited = archive.clock.monotonic(), False
@@ -50,6 +53,7 @@ async def claimed(archive: Archive, folder: str, name: str, keys: Collection[str
             has_waited = True
             await archive.clock.sleep(_POLL_S)
         yield
+        await _await_listing(archive, folder + stored.key_of(name))
 
 
 class Lease:
@@ -129,19 +133,22 @@ def _is_live_lease(listed: StoredObject, now_ms: float) -> bool:
     return listed.name.endswith(_LEASE) and now_ms < listed.modified_ms + LEASE_S * 1_000
 
 
-@asynccontextmanager
-async def _announced(archive: Archive, key: str, data: bytes) -> AsyncIterator[StoredObject]:
-    """Keep an object in the bucket, and begin the block once listings show it."""
-
+async def _await_listing(archive: Archive, key: str) -> StoredObject:
     async def listed() -> StoredObject:
         for each in await archive.bucket.list_objects(key.rpartition("/")[0]):
             if each.name == key:
                 return each
         raise BucketUnavailableError(f"{archive.bucket.url} does not list {key}, which it has stored")
 
+    return await archive.request(listed)
+
+
+@asynccontextmanager
+async def _announced(archive: Archive, key: str, data: bytes) -> AsyncIterator[StoredObject]:
+    """Keep an object in the bucket, and begin the block once listings show it."""
     await archive.request(partial(archive.bucket.put, key, data))
     try:
-        yield await archive.request(listed)
+        yield await _await_listing(archive, key)
     finally:
         try:
             async with asyncio.timeout(_REMOVAL_S):

@@ -473,7 +473,7 @@ class _Creation:
     ) -> None:
         point = backup.point
         unselected = await describe_topics(
-            self._client, lambda it: not (_is_local(it.name) or self._selects(it.name))
+            self._client, lambda it: not (plans.is_local(it.name) or self._selects(it.name))
         )
         others = {name: each for name, each in unselected.items() if not source_topic(each).mirror_of}
         # No backup could have a topic with tier=off, so one that lacks only those is the best there is.
@@ -520,7 +520,11 @@ class _Creation:
 
     def _selects(self, topic: str) -> bool:
         is_wanted = any(map(partial(fnmatchcase, topic), self._patterns or ["*"]))
-        return is_wanted and not _is_local(topic) and not any(map(partial(fnmatchcase, topic), self._exclude))
+        return (
+            is_wanted
+            and not plans.is_local(topic)
+            and not any(map(partial(fnmatchcase, topic), self._exclude))
+        )
 
 
 def _untiered_warnings(topics: Collection[TopicInfo]) -> Iterator[str]:
@@ -556,10 +560,6 @@ def _mirror_warnings(
             f"the backup is partial, because the restore of {listed(unrestored)} has not ended; if it was "
             "interrupted, run it again"
         )
-
-
-def _is_local(topic: str) -> bool:
-    return topic.startswith((STATE_PREFIX, DRILL_PREFIX))
 
 
 def _has_compaction_lag(topic: TopicInfo) -> bool:

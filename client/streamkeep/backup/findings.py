@@ -38,12 +38,6 @@ EMPTY_NOT_COPIED: Final = Kind(
     "backup {item} is not copied, because its cluster never had a record, and the destination has the "
     "records of another; restore that one if it is lost, or copy this backup with --name",
 )
-SUCCESSOR_CHOSEN: Final = Kind(
-    "successor-chosen",
-    _NOTICE,
-    "backup {item} is of a cluster that was itself restored from backup {origin}; if that was only a "
-    "rehearsal, add the original's folder {folder}/ to the URL",
-)
 HISTORY_DIVIDED: Final = Kind(
     "history-divided",
     _WARNING,
@@ -96,7 +90,7 @@ NAMESAKE: Final = Kind(
 EARLIER_BACKUP: Final = Kind(
     "earlier-backup",
     _WARNING,
-    "the newer backups lack {topics}, so this takes {item}; --latest adds what was uploaded after it",
+    "the newer backups lack {topics}, so this takes {item}",
 )
 FROM_MANIFESTS: Final = Kind(
     "from-manifests",
@@ -131,12 +125,13 @@ COMMIT_NOT_UPLOADED: Final = Kind(
     "their records: {ranges}",
 )
 OBJECT_SKIPPED: Final = Kind("object-skipped", _WARNING, "{why}")
-LATEST: Final = Kind(
-    "latest-records",
-    _WARNING,
-    "the records that were uploaded after the backup may include parts of transactions, and groups will "
-    "process them again",
+LATER_UPLOADS: Final = Kind(
+    "later-uploads",
+    _NOTICE,
+    "{topics} also get the records that were uploaded after the backup, which groups and queues process "
+    "again; --name takes only the backup",
 )
+LATEST: Final = Kind("latest-records", _WARNING, "of the records that were uploaded after the backup, {why}")
 GROWN: Final = Kind(
     "partitions-added",
     _WARNING,

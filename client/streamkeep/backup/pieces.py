@@ -100,7 +100,7 @@ def later_pieces(
         if why := _other_epoch(manifest, point):
             raise BackupError(
                 f"manifest {folder}/{manifest.name} does not continue the backup of {partition}: {why}",
-                advice="Restore without --latest.",
+                advice="Restore only the backup, by giving it to --name without --latest.",
             )
         for each in (each for each in manifest.objects if each.end_offset > end):
             if each.base_offset > end:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from streamkeep.backup import findings
 from streamkeep.backup.reports import BackupError, BackupInfo
+from streamkeep.mirror.config import DRILL_PREFIX, STATE_PREFIX
 from streamkeep.mirror.durability import Durability, weakenings
 from streamkeep.mirror.planning import settings_in
 from streamkeep.mirror.progress.queue_states import jobs_at_risk
@@ -34,15 +35,26 @@ _RESTORE_LINK: Final = re.compile(
 )
 
 
-def link_name(backup: BackupInfo, *, latest: bool) -> str:
+def is_local(topic: str) -> bool:
+    """Return whether the topic serves a mirror link or its drills, and so means nothing elsewhere."""
+    return topic.startswith((STATE_PREFIX, DRILL_PREFIX))
+
+
+def link_name(backup_name: str, *, latest: bool) -> str:
     """Return the link name that marks the topics of this restore, so that only it continues them."""
-    return RESTORE_LINK_PREFIX + backup.name.replace(":", "") + ("-latest" if latest else "")
+    return RESTORE_LINK_PREFIX + backup_name.replace(":", "") + ("-latest" if latest else "")
 
 
 def backup_in_link(link: str) -> str | None:
     """Return the name of the backup for which `link_name` gives this link, or None for any other link."""
     match = _RESTORE_LINK.fullmatch(link)
     return None if match is None else ":".join(match.groups())
+
+
+def unfinished_choice(backup: BackupInfo, topics: Iterable[TopicInfo]) -> bool | None:
+    """Return whether an unfinished restore of this backup adds later uploads, or None if there is none."""
+    links = {each.mirror.link for each in topics if each.mirror.state != TOPIC_WRITABLE}
+    return next((each for each in (True, False) if link_name(backup.name, latest=each) in links), None)
 
 
 def new_names(topics: Collection[str], rename_to: str | None) -> dict[str, str]:
@@ -65,8 +77,15 @@ def foreign_topics(
     return {
         name: each
         for name, each in existing.items()
-        if (each.mirror.link, each.mirror.peer_topic_id) != (link, ids[names[name]])
+        if each.mirror.peer_topic_id != ids[names[name]] or not _is_of_restore(each, link)
     }
+
+
+def _is_of_restore(topic: TopicInfo, link: str) -> bool:
+    """Once a topic is finished, it does not matter whether its restore added later uploads to others."""
+    if topic.mirror.state == TOPIC_WRITABLE:
+        return backup_in_link(topic.mirror.link) == backup_in_link(link)
+    return topic.mirror.link == link
 
 
 def may_be_replaced(topic: TopicInfo, link: str) -> bool:
@@ -170,13 +189,11 @@ def groups_point(backup: StoredBackup, names: Mapping[str, str], *, is_whole: bo
 
 
 def topic_findings(
-    backup: StoredBackup, names: Mapping[str, str], now_ms: int, *, latest: bool, is_tiered: bool
+    backup: StoredBackup, names: Mapping[str, str], now_ms: int, *, is_tiered: bool
 ) -> Iterator[Finding]:
     """Yield what the operator should know before these topics are restored."""
     if 0 < backup.expires_ms <= now_ms:
         yield findings.EXPIRED()
-    if latest:
-        yield findings.LATEST()
     readers = {(it.queue.share_group or it.group, at.topic) for it in backup.point.groups for at in it.topics}
     for name, source in sorted(names.items()):
         point, saved = next(_topics(backup, {source}))

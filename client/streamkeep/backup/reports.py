@@ -99,6 +99,8 @@ class RestoreReport:
     """The users that it creates, with their old passwords."""
     predecessor: str = ""
     """The id of the backup's cluster, if this run records that the restored one continues its backups."""
+    has_later_uploads: bool = False
+    """Whether it adds records that were uploaded after the backup."""
 
 
 @dataclass(frozen=True, slots=True)

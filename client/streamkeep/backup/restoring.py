@@ -17,6 +17,7 @@ from streamkeep.backup import topics as mirrors
 from streamkeep.backup.archive import Archive, Backup, Meter, in_parallel
 from streamkeep.backup.choosing import Choice, choose_backup
 from streamkeep.backup.cluster_wide import ClusterWide
+from streamkeep.backup.later import with_later_uploads
 from streamkeep.backup.loading import Loading
 from streamkeep.backup.pieces import Piece
 from streamkeep.backup.reports import BackupError, Progress, RestoreReport, no_progress
@@ -62,8 +63,10 @@ async def restore_backup(
     backups if there is a whole one. An empty cluster also gets the defaults. From then on, the cluster's
     backups continue the history of the restored one.
 
-    `rename_to` renames a single topic. `latest` adds the records that were uploaded
-    after the backup, and may divide transactions. New records begin `skip` offsets after the restored ones.
+    Without `name` and `at_ms`, it adds the records and topics that were uploaded after the backup. If those
+    may divide transactions, it raises BackupError instead. `latest` adds them in any case.
+
+    `rename_to` renames a single topic. New records begin `skip` offsets after the restored ones.
     The topics' retention stays suspended until `apply_retention`.
 
     If the newest backup lacks the `topics`, they come from the newest that has them. If none has, or with
@@ -85,37 +88,40 @@ async def restore_backup(
         from_manifests=from_manifests,
         skip_missing=skip_missing,
     )
-    existing = await describe_topics(client, lambda each: each.name in names) if names else {}
-    successors = {names[new]: each for new, each in existing.items()}
-    cluster = await tiers.describe_tier(client)
-    backup = await choose_backup(archive, choice, successors, cluster)
-    names, latest = names or {each: each for each in backup.info.topics}, latest and backup.is_stored
-    report = new_report(backup, cluster_id=cluster.cluster_id)
-    if latest:
-        backup, grown = await backup.with_added_partitions(set(names.values()))
-        report.details += (findings.GROWN(topic=topic, total=total) for topic, total in grown.items())
-    restore = _Restore(client, backup, names, plans.link_name(backup.info, latest=latest), report)
+    existing = await describe_topics(client, lambda each: not names or each.name in names)
+    successors = {names[new]: each for new, each in existing.items() if names}
+    backup = await choose_backup(archive, choice, successors, await tiers.describe_tier(client))
+    # Half-filled topics can only be finished as they were begun.
+    earlier = plans.unfinished_choice(backup.info, existing.values())
+    if latest or (name is None and at_ms is None and earlier is not False):
+        latest = latest or bool(earlier)
+        backup = await with_later_uploads(
+            archive, backup, names, existing, latest=latest, skip_missing=skip_missing
+        )
+    report = new_report(backup)
+    names = names or {each: each for each in backup.info.topics}
+    restore = _Restore(
+        client, backup, names, plans.link_name(backup.info.name, latest=backup.is_continued), report
+    )
     await restore.choose_topics()
-    pieces = await restore.plan(latest=latest, skip_missing=skip_missing, is_whole=not topics)
+    pieces = await restore.plan(skip_missing=skip_missing, is_whole=not topics)
     if not dry_run:
         await restore.run(pieces, skip, skip_missing=skip_missing, is_whole=not topics, progress=progress)
     report.warnings = messages(report.details, Severity.WARNING)
     return report
 
 
-def new_report(backup: Backup, *, cluster_id: str = "") -> RestoreReport:
-    """Begin a report with what is known of the backup, and at most the id of the cluster that gets it."""
+def new_report(backup: Backup) -> RestoreReport:
+    """Begin a report with what is known of the backup."""
     details = [*backup.findings, *(findings.NOTED_AT_CREATION(what=each) for each in backup.info.warnings)]
-    if backup.info.is_empty:
+    if backup.info.is_empty and not backup.is_continued:
         details.append(findings.EMPTY(item=backup.info.name))
-    # No archive can tell a replacement from a rehearsal whose original has no later backup there.
-    is_successor = bool(backup.stored.predecessors) and backup.folder != backup.lineage[0]
-    if is_successor and backup.info.cluster_id != cluster_id:
-        origin = backup.stored.predecessors[-1]
-        details.append(
-            findings.SUCCESSOR_CHOSEN(item=backup.info.name, origin=origin.backup, folder=origin.folder)
-        )
-    return RestoreReport(backup.info, details=details, is_from_manifests=not backup.is_stored)
+    return RestoreReport(
+        backup.info,
+        details=details,
+        is_from_manifests=not backup.is_stored,
+        has_later_uploads=backup.is_continued,
+    )
 
 
 class _Restore:
@@ -154,13 +160,13 @@ class _Restore:
         done = own - self._begun
         self._report.topics, self._report.unchanged_topics = sorted(self._names.keys() - done), sorted(done)
 
-    async def plan(self, *, latest: bool, skip_missing: bool, is_whole: bool) -> Pieces:
+    async def plan(self, *, skip_missing: bool, is_whole: bool) -> Pieces:
         """Complete the report without changing anything, and return the objects to read."""
         cluster_wide = self._cluster_wide
         pieces: Pieces = {}
         # Once the topics are finished, ACLs and users may have been removed on purpose.
         if self._report.topics:
-            pieces = await self.check(latest=latest, skip_missing=skip_missing, is_whole=is_whole)
+            pieces = await self.check(skip_missing=skip_missing, is_whole=is_whole)
             await self.check_readers(with_acls=is_whole)
             await cluster_wide.plan_defaults(is_whole=is_whole)
             if is_whole:
@@ -188,7 +194,7 @@ class _Restore:
         await cluster_wide.record_predecessor()
         await self.promote(promoting, skip)
 
-    async def check(self, *, latest: bool, skip_missing: bool, is_whole: bool) -> Pieces:
+    async def check(self, *, skip_missing: bool, is_whole: bool) -> Pieces:
         """Raise whatever could refuse the restore, complete its plan, and return the objects to read."""
         client, report, stored = self._client, self._report, self._backup.stored
         names = {name: self._names[name] for name in report.topics}
@@ -197,21 +203,21 @@ class _Restore:
         report.details += await groups.check_share_groups(client, point)
         await groups.check_groups(admin_of(client), point)
         report.details += await groups.check_queues(client, point)
-        pieces = await self._pieces(latest=latest, skip_missing=skip_missing)
+        pieces = await self._pieces(skip_missing=skip_missing)
         is_tiered = await self._check_bucket(pieces)
         starts: dict[str, dict[int, int]] = {name: {} for name in names}
         for each in (each for each in pieces if pieces[each]):
             starts[each.topic][each.partition] = pieces[each][0].start_offset
         for name, source in names.items():
             new = plans.new_topic(stored, source, name, self._link, starts=starts[name])
-            if report.is_from_manifests:
+            if source in self._backup.unsaved_topics:
                 new.deletion_hold.cause = HOLD_RESTORE
             self._wanted[name] = new if is_tiered else plans.without_tier(new)
         copies = await mirrors.check_topics(client, list(self._wanted.values()), self._empty)
         now_ms, same = client.clock.now_ms(), [name for name in names if names[name] == name]
         renamed = set(names.values()).difference(same)
         report.details += [
-            *plans.topic_findings(stored, names, now_ms, latest=latest, is_tiered=is_tiered),
+            *plans.topic_findings(stored, names, now_ms, is_tiered=is_tiered),
             *(findings.REPLACED(topic=each) for each in self._empty),
             *plans.durability_findings(stored, names, copies),
             *await units.affected_by_restore(client, self._backup, same, renamed),
@@ -249,17 +255,20 @@ class _Restore:
                 )
         return True
 
-    async def _pieces(self, *, latest: bool, skip_missing: bool) -> Pieces:
+    async def _pieces(self, *, skip_missing: bool) -> Pieces:
         """Return the objects to read, by partition in the cluster."""
         found: dict[TopicPartition, list[Piece]] = {}
+        advice = "Put the object back, or add --skip-missing."
+        if self._backup.is_continued:
+            advice += (
+                f" If it was uploaded after the backup, --name {self._backup.info.name} does without it."
+            )
 
         async def find(each: TopicPartition) -> None:
             found[each] = await self._backup.pieces(self._source(each), may_lack_manifest=skip_missing)
-            if latest:
-                found[each] = await self._backup.with_later_pieces(self._source(each), found[each])
             for absence, piece in (await self._backup.absences(self._source(each), found[each])).items():
                 if not skip_missing:
-                    raise BackupError(absence, advice="Put the object back, or add --skip-missing.")
+                    raise BackupError(absence, advice=advice)
                 self._report.details.append(self._skipped(absence, piece))
 
         counts = {each.topic: len(each.partitions) for each in self._backup.stored.point.topics}

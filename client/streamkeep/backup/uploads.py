@@ -22,7 +22,7 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.tier_pb2 import TierManifest
 
 
-class _Upload(NamedTuple):
+class Upload(NamedTuple):
     """A partition's newest manifest, which is empty if it has none."""
 
     manifest: TierManifest
@@ -33,17 +33,18 @@ class _Uploads(Backup):
     """A backup that is not stored, and in which each partition ends with its newest manifest."""
 
     def __init__(
-        self, archive: Archive, folder: str, content: StoredBackup, uploads: Mapping[TopicPartition, _Upload]
+        self, archive: Archive, folder: str, content: StoredBackup, uploads: Mapping[TopicPartition, Upload]
     ) -> None:
         # The same manifests give the same name, by which a repeated restore recognizes its topics.
         digest = sha256("".join(sorted(each.manifest.name for each in uploads.values())).encode()).digest()
         super().__init__(archive, folder, stored.name_of(content.point.time_ms, digest[:8]), content)
         self.is_stored = False
+        self.unsaved_topics = set(self.topic_ids)
         self._uploads = uploads
 
     async def pieces(self, partition: TopicPartition, *, may_lack_manifest: bool = False) -> list[Piece]:  # noqa: ARG002
         manifest = self._uploads[partition].manifest
-        return listed_pieces(partition, self._folder_of(partition), manifest, self.partitions[partition])
+        return listed_pieces(partition, self.folder_of(partition), manifest, self.partitions[partition])
 
 
 async def uploads_as_backup(
@@ -60,17 +61,20 @@ async def uploads_as_backup(
     """
     content = StoredBackup(version=stored.VERSION)
     content.point.cluster_id = await archive.owner_of(folder)
-    uploads: dict[TopicPartition, _Upload] = {}
+    uploads: dict[TopicPartition, Upload] = {}
     found: list[Finding] = []
     for topic, topic_id in sorted(ids.items()):
-        successor = successors.get(topic, TopicInfo())
-        own = await _read_topic(
-            archive, folder + topic_folder_name(topic, topic_id), skip_missing=skip_missing
-        )
-        own += [_Upload(TierManifest())] * (len(successor.partitions) - len(own))
-        _add_topic(content, topic, topic_id, [each.manifest for each in own], overrides_in(successor))
+        topic_folder = folder + topic_folder_name(topic, topic_id)
+        own = await read_topic(archive, topic_folder, skip_missing=skip_missing)
+        if not any(each.manifest.objects for each in own):
+            raise BackupError(
+                f"the newest manifests in {archive.bucket.url}/{topic_folder} list no records",
+                advice="None had been uploaded, or they were deleted. Only a backup or a mirror may have "
+                "them.",
+            )
+        own = add_topic(content, topic, topic_id, own, successors.get(topic, TopicInfo()))
         uploads |= {TopicPartition(topic, number): each for number, each in enumerate(own)}
-        found += _findings(topic, own)
+        found += findings_about(topic, own)
     entries = [entry for each in uploads.values() for entry in each.manifest.objects]
     content.size_bytes = sum(each.size_bytes for each in entries)
     content.point.time_ms = max((each.upload_time_ms for each in entries), default=0)
@@ -79,22 +83,18 @@ async def uploads_as_backup(
     return backup
 
 
-async def _read_topic(archive: Archive, folder: str, *, skip_missing: bool) -> list[_Upload]:
-    uploads = [_Upload(TierManifest())] * await archive.count_partitions(folder)
+async def read_topic(archive: Archive, folder: str, *, skip_missing: bool) -> list[Upload]:
+    """Read the newest manifest of each partition in a topic's folder."""
+    uploads = [Upload(TierManifest())] * await archive.count_partitions(folder)
 
     async def read(number: int) -> None:
         uploads[number] = await _read_partition(archive, f"{folder}/{number}", skip_missing=skip_missing)
 
     await in_parallel(read, range(len(uploads)))
-    if not any(each.manifest.objects for each in uploads):
-        raise BackupError(
-            f"the newest manifests in {archive.bucket.url}/{folder} list no records",
-            advice="None had been uploaded, or they were deleted. Only a backup or a mirror may have them.",
-        )
     return uploads
 
 
-async def _read_partition(archive: Archive, folder: str, *, skip_missing: bool) -> _Upload:
+async def _read_partition(archive: Archive, folder: str, *, skip_missing: bool) -> Upload:
     """Take the longest manifest of the last generation. It may never have been committed, but its records
     were.
     """
@@ -112,16 +112,15 @@ async def _read_partition(archive: Archive, folder: str, *, skip_missing: bool) 
                 raise
     manifest = max(attempts, key=lambda each: each.end_offset, default=TierManifest())
     base_offsets = (int(each.partition("-")[0]) for each in names if is_object_name(each))
-    return _Upload(manifest, any(each >= manifest.end_offset for each in base_offsets))
+    return Upload(manifest, any(each >= manifest.end_offset for each in base_offsets))
 
 
-def _add_topic(
-    content: StoredBackup,
-    topic: str,
-    topic_id: bytes,
-    manifests: list[TierManifest],
-    overrides: Mapping[str, str],
-) -> None:
+def add_topic(
+    content: StoredBackup, topic: str, topic_id: bytes, uploads: list[Upload], successor: TopicInfo
+) -> list[Upload]:
+    """Add a topic that has these `uploads` to `content`, and return them for all its partitions."""
+    uploads = uploads + [Upload(TierManifest())] * (len(successor.partitions) - len(uploads))
+    manifests, overrides = [each.manifest for each in uploads], overrides_in(successor)
     point = content.point.topics.add(topic=topic, topic_id=topic_id)
     for each in manifests:
         stable_offset = min((it.first_offset for it in each.outcomes), default=each.end_offset)
@@ -133,9 +132,11 @@ def _add_topic(
     if not all(each.is_backup_only for each in manifests if each.objects):
         settings["cleanup_policy"] = DELETE  # The hold would not keep compaction from removing records.
     content.topics.add(origin_id=topic_id, settings=settings)
+    return uploads
 
 
-def _findings(topic: str, uploads: list[_Upload]) -> Iterator[Finding]:
+def findings_about(topic: str, uploads: list[Upload]) -> Iterator[Finding]:
+    """Say what a topic lacks that is restored from these `uploads`."""
     yield findings.FROM_MANIFESTS(topic=topic)
     yield findings.SETTINGS_LOST(topic=topic)
     yield findings.PARTITIONS_UNKNOWN(topic=topic, total=len(uploads))

@@ -56,7 +56,7 @@ async def copy_backup(
 
     The copy is listed only once it is complete. Objects of an earlier copy are checked and kept. In a
     cluster's own bucket, this only puts back the objects of a backup that is still listed there.
-    Without `recheck`, objects that the destination lists with the right size are kept without being read.
+    Without `recheck`, only the last byte is read of those that the destination lists with the right size.
     Raises BackupError if an object is missing or damaged.
 
     An empty backup is copied beside another cluster's records only if it is named. Otherwise the result has
@@ -99,9 +99,20 @@ async def _copy_objects(
     progress: Progress,
 ) -> None:
     due: list[Piece] = []
+    listed: list[Piece] = []
 
     async def select(partition: TopicPartition) -> None:
-        due.extend(pieces[partition] if recheck else await copy.unlisted(partition, pieces[partition]))
+        own = pieces[partition]
+        lacking = {each.name for each in (own if recheck else await copy.unlisted(partition, own))}
+        for piece in own:
+            (due if piece.name in lacking else listed).append(piece)
+
+    async def probe(piece: Piece) -> None:
+        """A listing may still show what a prune has deleted, but a read does not."""
+        try:
+            await copy.check_present([piece], sizes={})
+        except UnreadableObjectError:
+            due.append(piece)
 
     async def copy_piece(piece: Piece) -> None:
         try:
@@ -111,15 +122,12 @@ async def _copy_objects(
         meter.add(piece.size_bytes)
 
     async def confirm(partition: TopicPartition) -> None:
-        for absence, piece in (await copy.absences(partition, pieces[partition])).items():
-            if piece.name not in checked:  # The listing still showed what a prune had just deleted.
-                await copy_piece(piece)
-                continue
+        for absence in await copy.absences(partition, pieces[partition]):
             raise BackupError(f"an object was deleted during the copy: {absence}", advice="Run it again.")
 
     await in_parallel(select, pieces)
+    await in_parallel(probe, listed)
     meter = Meter(sum(each.size_bytes for each in due), progress)
-    checked = {each.name for each in due}
     await in_parallel(copy_piece, due)
     await in_parallel(confirm, pieces)
 

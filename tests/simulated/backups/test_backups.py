@@ -72,9 +72,6 @@ async def test_a_restore_brings_back_queues_and_access_rules_but_no_passwords_an
     await east.admin.add_acls([acl := Acl("User:ann", "read", "topic", "jobs")])
     with pytest.raises(BackupError, match="no topic matches other"):
         await world.back_up(topics=["other"])
-    await east.admin.create_topic("local", partitions=1)
-    with pytest.raises(BackupError, match=r"tier=off: .*local"):
-        await world.back_up()
     await world.back_up(topics=["jobs"])
     before = dict(world.bucket.objects)
     planned = await world.restore(dry_run=True)
@@ -278,7 +275,7 @@ async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
         (warning,) = (await world.back_up()).warnings
         assert "secret" in warning
         assert not (await world.back_up(exclude=["secret"])).warnings
-        await world.east.admin.create_topic("local-secret", partitions=1)
+        await world.east.admin.create_topic("local-secret", partitions=1, settings={"tier": "off"})
         (warning,) = (await world.back_up(exclude=["secret"])).warnings
         assert "tier=off" in warning
         assert not (await world.back_up(topics=["t"])).warnings
@@ -441,7 +438,7 @@ async def test_a_backup_with_chained_manifests_is_copied_and_restored_also_witho
 
 
 @with_a_bucket
-async def test_enabling_a_bucket_tiers_the_libraries_topics_and_a_restore_names_their_users(world):
+async def test_a_backup_has_the_libraries_topics_and_a_restore_names_their_users(world):
     east = world.east
     about = b'{"sources": ["in"], "sinks": ["out"], "internal": {"app.count.state": {}}}'
     source = b'{"definition": {"name": "shop", "connector": "postgres"}}'
@@ -453,13 +450,9 @@ async def test_enabling_a_bucket_tiers_the_libraries_topics_and_a_restore_names_
     async with Producer(east.client) as producer:
         await producer.send("app.about", about, key=b"topology")
         await producer.send("__connect", source, key=b"connector/shop")
-    with pytest.raises(BackupError, match=f"streamctl tier enable {world.bucket.url}"):
-        await world.back_up()
-    assert (await east.admin.enable_tier(world.bucket.url)).topics == own
-    await east.admin.alter_topic_settings("in", set={"tier": "on"})
     (warning,) = (await world.back_up(exclude=["__schemas", "app.*"])).warnings
     assert "only a part of the Streams application app" in warning
-    await world.back_up(exclude=["__schemas"])
+    assert (await world.back_up()).topics == sorted([*own, "in"])
     for topics, expected in (
         ([], {("application-whole", "app"), ("postgres-source-rewound", "shop")}),
         (["in"], {("application-divided", "app"), ("source-not-rewound", "shop")}),

@@ -39,8 +39,10 @@ async def deleted(world, values, *, topic="t", is_backed_up=False, partitions=1,
 @with_a_bucket
 async def test_the_plan_shows_every_topic_that_had_the_name_and_each_can_be_chosen(world):
     ids = {it: await deleted(world, [it.encode()], is_backed_up=it != "c") for it in "abc"}
-    for topics in ([], ["t"]):
-        plan = await world.restore(topics=topics, dry_run=True)
+    with pytest.raises(BackupError, match="--topic-id"):
+        await world.restore(dry_run=True)
+    for options in ({"latest": True}, {"topics": ["t"]}):
+        plan = await world.restore(dry_run=True, **options)
         assert items(plan, "name-reused") == [ids["b"]]
         assert set(items(plan, "namesake")) == {ids["a"], ids["c"]}
     for name, topic_id in ids.items():

@@ -113,8 +113,7 @@ async def test_a_copy_that_overlaps_a_prune_at_any_moment_ends_whole(world):
     async def overlap(step):
         vault = await vault_with(world, names[::3], step)
         plan = await prune_copies(vault, keep=1, dry_run=True)
-        # A listing that lags for longer than the copy takes can mislead it: see the known limits.
-        vault.bucket.faults = BucketFaults(failure=0.1 * (step % 2), listing_lag_s=0.1 * (step % 2))
+        vault.bucket.faults = BucketFaults(failure=0.1 * (step % 2), listing_lag_s=0.3 * (step % 2))
         await asyncio.gather(
             after(step / 40, prune_copies(vault, keep=1, plan=plan)),
             after(-step / 40, copy_backup(world.archive(), vault, names[1], recheck=step % 3 == 0)),
@@ -123,6 +122,17 @@ async def test_a_copy_that_overlaps_a_prune_at_any_moment_ends_whole(world):
         assert await verified(vault) == names[1::2]
 
     await asyncio.gather(*map(overlap, range(-30, 30)))
+
+
+@with_a_bucket
+async def test_a_copy_trusts_no_listing_that_still_shows_a_deleted_object(world):
+    names = await four_backups(world)
+    vault = await vault_with(world, names[3:])
+    vault.bucket.faults = BucketFaults(listing_lag_s=10_000)
+    await vault.bucket.delete(keys(vault, ".log")[0])
+    vault.bucket.faults = BucketFaults()
+    await copy_backup(world.archive(), vault, recheck=False)
+    assert await verified(vault) == names[3:]
 
 
 @with_a_bucket

@@ -11,6 +11,7 @@ from streamkeep.backup import (
     copy_backup,
     create_backup,
     creating,
+    lineage,
     preview_retention,
     prune_copies,
     restoring,
@@ -129,7 +130,7 @@ async def test_every_command_follows_one_history_through_two_restores(world):
         await copy_backup(world.archive(), vault, name)
     async with AsyncExitStack() as stack:
         north = await third_cluster(world, stack)
-        await world.restore(north, vault.bucket)
+        await world.restore(north, vault.bucket, name=second[-1])
         await world.enable_tier(north)  # A cluster may get its bucket after its restore.
         await north.admin.alter_topic_defaults(set={"tier": "on"})
         newest = await back_up(world, north, b"e")
@@ -524,10 +525,44 @@ async def test_a_rehearsals_backup_is_never_restored_unnoticed(world):
     await world.restore(world.east, vault.bucket, name=first, topics=["t"])
     assert await world.east.values("t") == [[b"a"]]
     own = await world.restore(topics=["t"], rename_to="other", dry_run=True)
-    assert own.backup.name == rehearsed and not items(own, "successor-chosen")
+    assert own.backup.name == rehearsed
     async with AsyncExitStack() as stack:
-        plan = await world.restore(await third_cluster(world, stack), vault.bucket, dry_run=True)
-    assert items(plan, "successor-chosen") == [rehearsed]
+        north = await third_cluster(world, stack)
+        for bucket in (world.bucket, vault.bucket):
+            for options in (
+                {},
+                {"topics": ["t"]},
+                {"latest": True},
+                {"at_ms": stored.time_in(rehearsed) + 999},
+            ):
+                with pytest.raises(BackupError, match="several clusters") as caught:
+                    await world.restore(north, bucket, **options)
+                assert first in caught.value.advice and rehearsed in caught.value.advice
+
+
+@pytest.mark.parametrize("is_alive", [False, True])
+def test_a_successor_is_taken_unasked_only_after_its_predecessor_has_long_been_silent(is_alive):
+    async def story(world):
+        await world.create_topic("t", 1, tier_upload_ms="1s")
+        await back_up(world, world.east, b"a")
+        await prepare(world, world.west)
+        await world.restore()
+        if is_alive:
+            await world.east.write("t", [b"real"])
+        await world.sleep(10)
+        newest = await back_up(world, world.west, b"b")
+        async with AsyncExitStack() as stack:
+            stack.enter_context(patch.object(lineage, "LOST_AFTER_MS", 10_000))
+            north = await third_cluster(world, stack)
+            if not is_alive:
+                assert (await world.restore(north)).backup.name == newest
+                return
+            for refused in (world.restore(north), copy_backup(world.archive(), new_vault(world))):
+                with pytest.raises(BackupError, match="several clusters") as caught:
+                    await refused
+                assert "has uploaded until" in caught.value.advice
+
+    with_a_bucket(story)()
 
 
 @with_a_bucket

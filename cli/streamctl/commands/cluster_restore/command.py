@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from streamctl.commands.backup import bucket_options
+from streamctl.commands.backup import bucket_options, latest_option
 from streamctl.invocation import (
     Invocation,
     dry_run_option,
@@ -20,13 +20,16 @@ from streamctl.invocation import (
 
 @click.command()
 @click.argument("path", metavar="FOLDER", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--name", metavar="BACKUP", help="This backup instead of the newest whole one.")
+@click.option(
+    "--name", metavar="BACKUP", help="Exactly this backup, instead of the newest and later uploads."
+)
 @click.option(
     "--from",
     "source",
     metavar="URL",
     help="Read the backup from there: the vault, or the place where this computer mounts the bucket.",
 )
+@latest_option
 @click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
 @click.option(
     "--skip",
@@ -46,8 +49,9 @@ def restore(invocation: Invocation, /, *, path: Path, **options: Any) -> None:
     """Bring a lost cluster back from its newest backup, once FOLDER is installed on new machines.
 
     FOLDER is the one that `cluster prepare` wrote, which knows the machines, the bucket and its keys. The
-    command shows the backup and asks. Then it creates the cluster, restores the backup with its defaults and
-    users, and runs provision.sh. Restored records stay until you run `streamctl backup apply-retention`.
+    command shows the backup and asks. Then it creates the cluster, restores the backup with its defaults,
+    its users and what was uploaded after it, and runs provision.sh. Restored records stay until you run
+    `streamctl backup apply-retention`.
 
     It refuses a cluster that has records of its own. If it is interrupted, run it again.
 

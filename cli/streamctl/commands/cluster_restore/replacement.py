@@ -8,6 +8,7 @@ from functools import partial
 from streamctl.cluster import Cluster
 from streamctl.errors import CommandError, ExitCode
 from streamkeep import Client
+from streamkeep.backup.plans import link_name
 from streamkeep.backup.replacements import restored_backup, topics_with_data
 from streamkeep.mirror.catalog import describe_topics, offsets_of
 from streamkeep.mirror.progress.points import partitions_in
@@ -31,6 +32,8 @@ class Replacement:
     """Whether all topics of that backup are complete."""
     used_topics: list[str] = field(default_factory=list)
     """The topics with records that are not from that backup."""
+    has_later_uploads: bool = False
+    """Whether that run has added what was uploaded after the backup."""
 
 
 async def survey(cluster: Cluster, *, timeout_s: float) -> Replacement:
@@ -41,9 +44,10 @@ async def survey(cluster: Cluster, *, timeout_s: float) -> Replacement:
     if (backup := await restored_backup(client)) is None:
         return Replacement(exists=True, used_topics=await topics_with_data(client, None))
     topics = list((await describe_topics(client, lambda each: not each.internal)).values())
-    if any(map(_is_unfinished, topics)):
-        return Replacement(exists=True, backup=backup, used_topics=await topics_with_data(client, backup))
-    return Replacement(True, backup, is_restored=True, used_topics=await _written_since(cluster, topics))
+    is_restored = not any(map(_is_unfinished, topics))
+    used = await (_written_since(cluster, topics) if is_restored else topics_with_data(client, backup))
+    has_later_uploads = any(each.mirror.link == link_name(backup, latest=True) for each in topics)
+    return Replacement(True, backup, is_restored, used, has_later_uploads)
 
 
 async def _has_joined(client: Client, address: str, timeout_s: float) -> bool:

@@ -29,19 +29,30 @@ from streamctl.invocation import Invocation, usage_errors
 from streamctl.text import counted
 from streamctl.ui.findings import note_findings
 from streamctl.ui.output import confirm, note
-from streamkeep.backup import BackupInfo, RestoreReport
+from streamkeep.backup import Archive, BackupInfo, RestoreReport
+from streamkeep.backup.archive import Backup
+from streamkeep.backup.choosing import refuse_a_rehearsal
+from streamkeep.backup.later import with_later_uploads
 from streamkeep.backup.reports import NoBackupError
 from streamkeep.backup.restoring import new_report
 from streamkeep_common.bucket_urls import checked_bucket_url, folder_of
 from streamkeep_common.errors import ClusterMismatchError, TimedOutError
 from streamkeep_common.findings import Severity, listed, messages
+from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse
 
 STARTUP_S = 30.0
 """How long servers that install.sh has only just started may take to answer."""
 
 
 def restore_cluster(
-    invocation: Invocation, folder: Path, *, name: str | None, dry_run: bool, yes: bool, **options: Any
+    invocation: Invocation,
+    folder: Path,
+    *,
+    name: str | None,
+    latest: bool,
+    dry_run: bool,
+    yes: bool,
+    **options: Any,
 ) -> None:
     plan = _plan_with_backups(folder)
     source = _source(
@@ -51,10 +62,13 @@ def restore_cluster(
     invocation = _as_admin(invocation, folder, members)
     found = ask(invocation, partial(survey, timeout_s=invocation.stall_timeout_s))
     _refuse_a_cluster_in_use(found, name)
-    preview, former_users = _choose(source, name or found.backup, plan)
-    backup = preview.backup
-    note(f"{'Continuing with' if found.backup else 'Taking'} {backup_text(backup)}.")
-    note("Whatever was written after it is lost, and groups and queues repeat their work from that moment.")
+    if found.backup:  # Half-filled topics can only be finished as they were begun.
+        name, latest = found.backup, found.has_later_uploads and not found.is_restored
+    preview, former_users = _choose(source, name, plan, latest=latest, skip_missing=options["skip_missing"])
+    backup, has_later = preview.backup, preview.has_later_uploads or found.has_later_uploads
+    later = ", and what was uploaded after it" if has_later else ""
+    note(f"{'Continuing with' if found.backup else 'Taking'} {backup_text(backup)}{later}.")
+    note("Whatever was written since is lost, and groups and queues repeat their work from the backup on.")
     if found.is_restored:
         # Restoring again would bring back the topics, ACLs and users that have been deleted since.
         report = RestoreReport(backup, unchanged_topics=backup.topics)
@@ -73,6 +87,7 @@ def restore_cluster(
             invocation,
             source,
             name=backup.name,
+            latest=preview.has_later_uploads,
             dry_run=False,
             yes=True,
             previewed=preview.details,
@@ -151,7 +166,8 @@ def _refuse_a_cluster_in_use(found: Replacement, name: str | None) -> None:
     if found.used_topics:
         advice = "One lost machine of three needs no restore, and `streamctl backup restore` takes a --topic"
         if found.backup and not found.is_restored:
-            advice = f"To keep them and finish, run `streamctl backup restore --name {found.backup}`"
+            options = f"--name {found.backup}" + (" --latest" if found.has_later_uploads else "")
+            advice = f"To keep them and finish, run `streamctl backup restore {options}`"
         elif found.backup:
             advice = f"It was restored from {found.backup}. If that was interrupted, run its provision.sh"
         raise CommandError(
@@ -165,16 +181,30 @@ def _refuse_a_cluster_in_use(found: Replacement, name: str | None) -> None:
         )
 
 
-def _choose(source: Place, name: str | None, plan: Plan) -> tuple[RestoreReport, set[str]]:
-    """Return a report on the backup to restore, and the names of its cluster's users."""
+def _choose(
+    source: Place, name: str | None, plan: Plan, *, latest: bool, skip_missing: bool
+) -> tuple[RestoreReport, set[str]]:
+    """Return a report on the backup to restore, and the names of its cluster's users.
+
+    The restore decides the same, but only once there is a cluster, which a refusal would leave behind.
+    """
+
+    async def find(archive: Archive) -> Backup:
+        backup = await archive.find(name, topics=())
+        if backup.folder != backup.lineage[0]:
+            refuse_a_rehearsal(archive, backup.rivals, DescribeTierResponse())
+        if name and not latest:
+            return backup
+        return await with_later_uploads(archive, backup, {}, {}, latest=latest, skip_missing=skip_missing)
+
     try:
-        found = read_archive(source, lambda it: it.find(name, topics=()))
+        found = read_archive(source, find)
     except NoBackupError as error:
         other = f"--from {quote(plan.vault)}" if plan.vault and source.url != plan.vault else "--from URL"
         raise CommandError(
             f"{error.message}, so nothing was changed. If a copy is elsewhere, add {other}"
         ) from error
-    if found.info.is_empty and not name:
+    if found.info.is_empty and not (name or found.is_continued):
         raise CommandError(
             f"the only backups in {source.url} have no records, so nothing was changed. Name another place "
             f"with --from, or take the newest anyway with --name {found.info.name}"
@@ -243,7 +273,7 @@ def _context_option(folder: Path, plan: Plan) -> str:
 
 
 def _what_is_left(backup: BackupInfo, context: str) -> Iterator[str]:
-    yield f"The cluster is back as of backup {backup.name}. What is left to do:"
+    yield f"The cluster is restored from backup {backup.name}. What is left to do:"
     yield "1. Restart your clients: running producers and consumers cannot use the restored cluster."
     yield "2. Check the data. Nothing expires, and the disks fill, until you end the hold on deletion:"
     yield f"     streamctl backup apply-retention {context}"
