@@ -1,10 +1,9 @@
 """A transport for kombu, with which Celery uses Streamkeep as its broker.
 
-    import streamkeep_celery
-
     app = Celery("shop", broker="streamkeep://localhost:7101")
 
-Importing the package registers the URL's scheme, and connects to nothing.
+kombu finds it through `streamkeep_kombu`. Importing this package registers the URL's scheme too, and connects
+to nothing.
 """
 
 from celery import signals
