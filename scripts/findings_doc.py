@@ -59,7 +59,7 @@ def health_cells(value: object, paragraphs: list[str]) -> list[str] | None:
 def health_class(kind: HealthKind) -> str:
     if kind.severity is Severity.ERROR:
         return "passing" if kind.is_passing else "lasting"
-    return kind.severity.value
+    return "unchecked" if kind.is_denied else kind.severity.value
 
 
 def template_text(template: str) -> str:

@@ -17,6 +17,7 @@ _FINDINGS = {
     "BrokerSetAside": ["broker-set-aside"],
     "LinkSilent": ["link-doubtful", "broker-set-aside"],
     "BrokerAdrift": ["broker-cut-off", "broker-fenced"],
+    "StreamsDown": ["application-stopped"],
     "DiskSlow": ["disk-doubtful"],
     "BrokerOverloaded": ["broker-overloaded"],
     "DiskAlmostFull": ["log-dir-low"],
@@ -81,7 +82,6 @@ _REASONS = {
     "LoginsRefused": _EVENT,
     "MirrorSourceLostRecords": "it is the rise of a count that never falls, which takes a history",
     "GroupHasNoMembers": _INTENT,
-    "StreamsDown": _INTENT,
     "StreamsRestoring": "only the application's own metrics show for how long it has been restoring",
     "QueueJobStuck": "one job may rightly run for hours; health warns only if it holds the others up",
 }

@@ -32,20 +32,25 @@ class _Report(NamedTuple):
 @click.option(
     "--wait", is_flag=True, help="Wait until the cluster has recovered, for at most --timeout (30 s)."
 )
-@click.option("--strict", is_flag=True, help="Also fail for warnings.")
+@click.option(
+    "--strict/--no-strict",
+    default=None,
+    help="Whether to fail for warnings, as is the default without --wait. --strict also fails for checks "
+    "that your role may not make.",
+)
 @click.option(
     "--exempt-code",
     "exempt_codes",
     multiple=True,
     metavar="CODE",
-    help="With --strict, do not fail for warnings with this code. Repeatable.",
+    help="Do not fail for warnings with this code. Repeatable.",
 )
 @click.option(
     "--exempt-name",
     "exempt_names",
     multiple=True,
     metavar="NAME",
-    help="With --strict, do not fail for warnings about this queue, group or other subject. Repeatable.",
+    help="Do not fail for warnings about this application, queue, group or other subject. Repeatable.",
 )
 @watch_option
 @cluster_options
@@ -55,7 +60,7 @@ def health(
     /,
     *,
     wait: bool,
-    strict: bool,
+    strict: bool | None,
     exempt_codes: tuple[str, ...],
     exempt_names: tuple[str, ...],
     watch_s: float | None,
@@ -73,13 +78,15 @@ def health(
     under `notices` in JSON. JSON lists all readers that retention endangers or that keep records beyond it,
     and text the ten nearest to a loss and the ten that keep most.
 
-    A warning is a notice which says that protection is gone or soon will be, such as a failing backup or an
-    expiring certificate, or that a check could not be made. With --strict, warnings fail the command too.
-    The manual's page on health's findings lists every code.
+    A warning says that protection is gone or soon will be, such as a failing backup or an expiring
+    certificate, or that a check has failed. Warnings fail the command, unless you pass --no-strict or --wait.
+    A check that your role may not make is shown as unchecked. The manual's page on health's findings lists
+    every code.
 
     \b
-    streamctl cluster health --strict || send-alert
-    streamctl cluster health --strict --exempt-name nightly-reports
+    streamctl cluster health || send-alert
+    streamctl cluster health --exempt-name nightly-reports
+    streamctl cluster health --no-strict            only whether the cluster serves
     streamctl cluster health --wait --timeout 1h    after a restart; shows how the replicas catch up
     """
     from streamctl.connection import ask
@@ -87,7 +94,7 @@ def health(
 
     if wait and watch_s is not None:
         raise click.UsageError("--wait and --watch cannot be used together")
-    strictness = Strictness(strict, exempt_codes, exempt_names)
+    strictness = Strictness(not wait if strict is None else strict, bool(strict), exempt_codes, exempt_names)
     _check_exemptions(strictness)
     last: list[Problem] = []
 
@@ -124,9 +131,9 @@ async def _wait(cluster: Cluster, *, timeout_s: float) -> _Report:
 def _check_exemptions(strictness: Strictness) -> None:
     from streamctl.reports.health_kinds import warning_codes
 
-    if (strictness.exempt_codes or strictness.exempt_names) and not strictness.is_strict:
+    if (strictness.exempt_codes or strictness.exempt_names) and not strictness.fails_for_warnings:
         raise click.UsageError(
-            "--exempt-code and --exempt-name need --strict, without which no warning fails"
+            "--exempt-code and --exempt-name have no effect with --no-strict, or with --wait but no --strict"
         )
     known = warning_codes()
     for code in strictness.exempt_codes:
@@ -147,7 +154,7 @@ def _show_health(invocation: Invocation, report: _Report, strictness: Strictness
         fields = health_fields(found, strictness) | {"last_backup_ms": tier and tier.last_backup_ms}
         emit(invocation, fields, problems_table(failing))
     else:
-        _show_healthy(len(warnings(found)))
+        _show_healthy(warnings(found))
     if invocation.is_data:
         return
     if tier and tier.last_backup_ms and sys.stdout.isatty():  # Cron would mail any line on stderr.
@@ -155,17 +162,20 @@ def _show_health(invocation: Invocation, report: _Report, strictness: Strictness
     in_table = set(failing)
     others = abridged([each for each in notices(found) if each not in in_table])
     for each in sorted(others, key=lambda each: not each.is_warning):
-        rank = "Warning" if each.is_warning else "Notice"
+        rank = "Unchecked" if each.is_denied else "Warning" if each.is_warning else "Notice"
         note(f"{rank}: {each.kind} {each.name}: {each.problem}")
 
 
-def _show_healthy(warning_count: int) -> None:
-    verdict = f"healthy, with {counted(warning_count, 'warning')}"
-    if warning_count and sys.stdout.isatty():
+def _show_healthy(warnings: list[Problem]) -> None:
+    denied = sum(each.is_denied for each in warnings)
+    counts = [counted(len(warnings) - denied, "warning")] if len(warnings) > denied else []
+    counts += [f"{counted(denied, 'check')} left out"] if denied else []
+    verdict = f"healthy, with {' and '.join(counts)}"
+    if warnings and sys.stdout.isatty():
         click.echo(verdict)
         return
     click.echo("healthy")  # Scripts compare the output with this word.
-    if warning_count:
+    if warnings:
         note(f"The cluster is {verdict}.")
 
 

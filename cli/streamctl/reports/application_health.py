@@ -1,4 +1,4 @@
-"""Finds the Streams applications that have left records out of their results."""
+"""Finds the Streams applications that have stopped, or have left records out of their results."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.problems import Problem
+from streamctl.reports.stopped_applications import stopped_applications
 from streamctl.text import counted, seconds_text
 from streamkeep import CommittedOffset, TopicPartition
 from streamkeep.streams.engine.offset_metadata import metadata_of
@@ -35,6 +36,7 @@ async def application_notices(cluster: Cluster, names: Sequence[str]) -> list[Pr
     ]
     for name, offsets in sorted(committed.succeeded.items()):
         found += of_application(name, offsets.values(), now_ms)
+    found += await stopped_applications(cluster, committed.succeeded)
     return found + await _with_late_records(cluster, names)
 
 

@@ -53,9 +53,10 @@ async def check_access(cluster: Cluster, topics: Collection[str], *, timeout_s: 
             )
     except AuthenticationFailedError:
         raise
-    except (StreamkeepError, TimeoutError) as error:
-        reason = str(error) or f"there was no answer in {seconds_text(timeout_s)}"
-        return [_UNCHECKED.of(EVERY, reason=reason)]
+    except StreamkeepError as error:
+        return [_UNCHECKED.of_failure(EVERY, error)]
+    except TimeoutError:
+        return [_UNCHECKED.of(EVERY, reason=f"there was no answer in {seconds_text(timeout_s)}")]
     return [*widened([*queues, *programs], acls, set(topics)), *gaps]
 
 
@@ -69,7 +70,7 @@ def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str
 
 async def _of_queues(cluster: Cluster, gaps: list[Problem]) -> list[Route]:
     def note_denial(reason: str) -> None:
-        gaps.append(_UNCHECKED.of(EVERY, reason=reason))
+        gaps.append(replace(_UNCHECKED.of(EVERY, reason=reason), is_denied=True))
 
     queues = await describe_queues(replace(cluster, warn=note_denial), await cluster.admin.list_queues())
     routes = await asyncio.gather(*map(partial(_of_queue, cluster, gaps), queues))
@@ -83,7 +84,7 @@ async def _of_queue(cluster: Cluster, gaps: list[Problem], info: QueueInfo) -> R
     try:
         configs = await describe_configs(cluster.client, group, timeout_s=cluster.client.request_timeout_s)
     except AuthorizationFailedError as error:
-        gaps.append(_UNCHECKED.of(EVERY, "queue", queue=info.queue, reason=error.message))
+        gaps.append(_UNCHECKED.of_failure(EVERY, error, "queue", queue=info.queue))
         return None
     copies = configs.get(COPY_RECORD) == "true"
     return Route("group", group, source, configs.get(DEAD_LETTER_TOPIC, "")) if copies else None
@@ -109,5 +110,5 @@ async def _of_programs(cluster: Cluster, topics: Collection[str], gaps: list[Pro
         for source in (filter(each.reads, topics) if each.dead_letters else ())
     ]
     if unread:
-        gaps.append(_UNCHECKED.of(EVERY, "unread", names=first_names(unread)))
+        gaps.append(replace(_UNCHECKED.of(EVERY, "unread", names=first_names(unread)), is_denied=True))
     return routes

@@ -5,8 +5,8 @@ wordings of the same finding. `make docs` copies all these and the kind's docstr
 docs/reference/health.md, to which its links are relative. If the message has no step, the docstring's second
 paragraph gives one.
 
-A new kind is a notice, so that a cluster that was healthy stays so after an upgrade. It has the rank of a
-warning if it says that protection is gone or soon will be, or that this could not be checked. Where one code
+A kind is a warning if it says that protection is gone or soon will be, or that this could not be checked.
+That fails `cluster health` by default, unless the check was denied to the caller's role. Where one code
 serves several categories, its constant maps each category to a kind.
 """
 
@@ -20,6 +20,7 @@ from streamkeep_common.findings import Severity
 _passing = partial(HealthKind, severity=Severity.ERROR, is_passing=True)
 _lasting = partial(HealthKind, severity=Severity.ERROR)
 _warning = partial(HealthKind, severity=Severity.WARNING)
+_denied = partial(HealthKind, severity=Severity.WARNING, is_denied=True)
 _notice = partial(HealthKind, severity=Severity.NOTICE)
 
 # --- The cluster and its servers ---
@@ -378,7 +379,7 @@ HIDDEN_NO_LEADER = _passing(
 Repair the broker that health also reports.
 """
 
-PARTITIONS_UNCHECKED = _warning(
+PARTITIONS_UNCHECKED = _denied(
     "partitions-unchecked",
     category="cluster",
     audience=Audience.CLUSTER,
@@ -813,6 +814,17 @@ APPLICATION_UNCHECKED = _warning(
 Act on the reason, and check again.
 """
 
+APPLICATION_STOPPED = _warning(
+    "application-stopped",
+    category="application",
+    template="no process runs it, and its input waits ({amount})",
+    step="read its log and start it; if it is stopped on purpose, pass `--exempt-name {quoted}`, or remove "
+    "it with `streamctl streams reset {quoted}`",
+)
+"""An application has had no process for a minute, and has unread input. It is left out if its last run had
+`until="end"`, or if it is only mirrored to this cluster.
+"""
+
 APPLICATION_LATE_RECORDS = _lasting(
     "application-late-records",
     category="application",
@@ -958,16 +970,16 @@ Act on the reason, and check again.
 
 _NEEDS_READ = "cannot be checked without `read` on {names}"
 _GRANT = "to allow it, run `{grant}`"
-CONNECTORS_DENIED = _warning("connectors-denied", category="connector", template=_NEEDS_READ, step=_GRANT)
+CONNECTORS_DENIED = _denied("connectors-denied", category="connector", template=_NEEDS_READ, step=_GRANT)
 """You may not read `__connect`."""
 
-MIRRORS_DENIED = _warning("mirrors-denied", category="mirror", template=_NEEDS_READ, step=_GRANT)
+MIRRORS_DENIED = _denied("mirrors-denied", category="mirror", template=_NEEDS_READ, step=_GRANT)
 """You may not read a link's `__mirror.NAME`."""
 
-SCHEDULES_DENIED = _warning("schedules-denied", category="schedule", template=_NEEDS_READ, step=_GRANT)
+SCHEDULES_DENIED = _denied("schedules-denied", category="schedule", template=_NEEDS_READ, step=_GRANT)
 """You may not read a queue's `QUEUE.schedules`."""
 
-TRANSACTIONS_DENIED = _warning(
+TRANSACTIONS_DENIED = _denied(
     "transactions-denied", category="transaction", template=_NEEDS_READ, step=_GRANT
 )
 """A transaction has blocked a topic for a second, and you may not see whose it is. That needs `read` on the
@@ -991,7 +1003,7 @@ Act on the reason, and check again.
 """
 
 CHECK_DENIED = {
-    category: _warning("check-denied", category=category, template="cannot be checked in full: {reason}")
+    category: _denied("check-denied", category=category, template="cannot be checked in full: {reason}")
     for category in ("application", "connector", "group", "mirror", "queue", "transaction")
 }
 """Another check was denied, such as that of a group that you may list but not describe.

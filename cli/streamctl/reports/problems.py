@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from streamctl.reports.table import Table
+from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_common.findings import Finding, Kind, Severity
 
 EVERY = "*"
@@ -43,7 +44,7 @@ class Audience(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthKind(Kind):
-    """A kind of finding about a cluster's health. Only an error makes the cluster unhealthy."""
+    """A kind of finding about a cluster's health. `Strictness` says which make the cluster unhealthy."""
 
     category: str
     """What its findings are about, such as a broker or a partition."""
@@ -53,6 +54,8 @@ class HealthKind(Kind):
     audience: Audience = Audience.CALLER
     is_passing: bool = False
     """Whether it may end by itself, as after a restart, so that `cluster health --wait` waits for that."""
+    is_denied: bool = False
+    """Whether it says only that the caller's role may not make a check."""
     without_topics: str = ""
     """The whole message for those who may describe the cluster, but not the topics. It can end with `{step}`
     if that names no topic. If it is empty, they see nothing.
@@ -69,9 +72,13 @@ class HealthKind(Kind):
             step = step if each.step is None else each.step
         worded = replace(self, template=f"{template}; {step}" if step else template)
         finding = worded(topic=None, partition=None, group=None, item=name, offsets=None, **values)
-        return Problem(
-            self, finding, tuple(topics), self.is_passing, self.without_topics.replace("{step}", step)
-        )
+        without_topics = self.without_topics.replace("{step}", step)
+        return Problem(self, finding, tuple(topics), self.is_passing, self.is_denied, without_topics)
+
+    def of_failure(self, name: object, error: StreamkeepError, *cases: str, **values: object) -> Problem:
+        """Return the finding that a check has failed, with the error as its `reason`."""
+        found = self.of(name, *cases, topics=(), reason=error.message or error, **values)
+        return replace(found, is_denied=isinstance(error, AuthorizationFailedError))
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +89,7 @@ class Problem:
     finding: Finding
     topics: tuple[str, ...]
     is_passing: bool
+    is_denied: bool
     without_topics: str
 
     @property
@@ -102,7 +110,7 @@ class Problem:
 
     @property
     def is_notice(self) -> bool:
-        """Whether it is worth listing, but leaves the cluster healthy. A warning is a notice too."""
+        """Whether it is worth listing although the cluster serves. A warning is a notice too."""
         return self.finding.severity is not Severity.ERROR
 
     @property
@@ -149,26 +157,26 @@ class Cause:
 
 @dataclass(frozen=True, slots=True)
 class Strictness:
-    """Which warnings make a cluster unhealthy. By default, none does."""
+    """Which warnings make a cluster unhealthy, as every problem does."""
 
-    is_strict: bool = False
+    fails_for_warnings: bool = False
+    fails_for_denials: bool = False
+    """Whether that includes the warnings about checks that the caller's role may not make."""
     exempt_codes: Collection[str] = ()
     exempt_names: Collection[str] = ()
 
     def failing_warnings(self, found: Sequence[Problem]) -> list[Problem]:
-        if not self.is_strict:
+        if not self.fails_for_warnings:
             return []
-        return [each for each in warnings(found) if not self._exempts(each)]
+        counted = (each for each in warnings(found) if self.fails_for_denials or not each.is_denied)
+        return [each for each in counted if not self._exempts(each)]
 
     def _exempts(self, warning: Problem) -> bool:
         return warning.code in self.exempt_codes or warning.name in self.exempt_names
 
 
-LENIENT = Strictness()
-
-
 def faults(found: Sequence[Problem]) -> list[Problem]:
-    """Return the problems that make a cluster unhealthy."""
+    """Return the problems that make a cluster unhealthy at any strictness."""
     return [each for each in found if not each.is_notice]
 
 
@@ -185,12 +193,13 @@ def passing(found: Sequence[Problem]) -> list[Problem]:
     return [each for each in found if each.is_passing]
 
 
-def health_fields(found: Sequence[Problem], strictness: Strictness = LENIENT) -> dict[str, object]:
+def health_fields(found: Sequence[Problem], strictness: Strictness) -> dict[str, object]:
     return {
         "healthy": not faults(found) and not strictness.failing_warnings(found),
         "problems": [problem_fields(each) for each in faults(found)],
         "notices": [problem_fields(each) for each in notices(found)],
         "warnings": [problem_fields(each) for each in warnings(found)],
+        "unchecked": [problem_fields(each) for each in found if each.is_denied],
     }
 
 

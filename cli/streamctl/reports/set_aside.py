@@ -62,7 +62,7 @@ async def doubt_problems(cluster: Cluster, described: DescribeClusterResponse) -
     try:
         doubts = await cluster.admin.list_doubts()
     except StreamkeepError as error:
-        return [kinds.LINKS_UNCHECKED.of("all", reason=error.message or error)]
+        return [kinds.LINKS_UNCHECKED.of_failure("all", error)]
     causes = await asyncio.gather(*(_why_fenced(cluster, each) for each in described.brokers if each.fenced))
     if described.set_aside_disabled:
         return [off, *filter(None, causes), *(each for each in of_doubts(doubts) if each.kind == "broker")]

@@ -74,7 +74,7 @@ def of_files(role: str, servers: Mapping[int, Settings | StreamkeepError]) -> It
     """Yield a notice for each server whose TLS files are unusable. It may still have earlier ones."""
     for number, settings in servers.items():
         if isinstance(settings, StreamkeepError):
-            yield kinds.TLS_FILES_UNCHECKED[role].of(number, reason=settings.message or settings)
+            yield kinds.TLS_FILES_UNCHECKED[role].of_failure(number, settings)
             continue
         for each in settings.values():
             if each.problem:

@@ -207,7 +207,9 @@ class App:
         accepted = frozenset([accept] if isinstance(accept, str) else accept)
         client = Client(bootstrap, tls=tls, credentials=credentials)
         lacks_finish = until is not None and finish is None
-        options = replace(self._options, accepted=accepted, finish=finish, lacks_finish=lacks_finish)
+        options = replace(
+            self._options, accepted=accepted, is_bounded=bool(until), finish=finish, lacks_finish=lacks_finish
+        )
         run = Run(self._graph, options, client, self._stopping, self._state)
         with self._running(self._state):
             self._metrics = run.metrics

@@ -36,6 +36,8 @@ class Options:
     session_timeout_ms: int | None
     address: str | None = None
     stop_timeout_ms: int | None = None
+    is_bounded: bool = False
+    """Whether the run has `until="end"`."""
     finish: bool | None = None
     """The argument `finish` of `App.run`."""
     lacks_finish: bool = False

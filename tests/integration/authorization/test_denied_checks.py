@@ -59,7 +59,7 @@ async def test_a_monitor_is_warned_of_each_check_that_reads_records_until_it_get
         faults = {"connector-failing", "mirror-not-copying", "tick-missed", "transaction-old"}
         assert codes(everything) - codes(denied) == faults
         assert codes(denied) - codes(everything) == set(DENIED_TO_MONITORS)
-        assert all(each.is_warning for each in denied if each.code in DENIED_TO_MONITORS)
+        assert all(each.is_warning and each.is_denied for each in denied if each.code in DENIED_TO_MONITORS)
         for each in denied:
             if each.code.endswith("-denied"):
                 *_, principal, _, operation, _, topic = shlex.split(each.value("grant"))

@@ -102,8 +102,35 @@ def test_a_vault_is_pruned_only_with_a_count_and_filled_by_one_machine():
 def test_the_monitors_url_is_only_in_its_own_file():
     said = prepare(f"a {EVERYTHING} {UNATTENDED} -o json").output + prepare("b c").output
     holders = {name for name, data in files().items() if b"the-secret" in data}
-    assert holders == {"url", *(f"shop/machine-{number}/monitor.url" for number in (1, 2, 3))}
+    assert holders == {"url", "shop/machine-1/monitor.url"}
     assert "the-secret" not in said
+
+
+def reported_to():
+    return [each.read_text().partition("#")[0].strip() for each in sorted(SHOP.glob("*/monitor.url"))]
+
+
+def test_each_machine_reports_to_a_check_of_its_own_or_to_none():
+    Path("url").write_text(f"{URL}\r\n\r\n{URL}-2")
+    prepare("a b c d --monitor-url-file url")
+    assert reported_to() == [URL, f"{URL}-2", ""]
+    Path("url").write_text(f"{URL}\n{URL}\n")
+    assert "another URL for each machine" in prepare("--monitor-url-file url --update", expect=2).stderr
+
+
+def test_an_update_leaves_a_shared_check_to_the_first_machine():
+    prepare("a b c --monitor-url-file url")
+    (SHOP / "machine-2/monitor.url").write_text(f"{URL}\n")
+    (SHOP / "machine-3/monitor.url").write_text(f"{URL}-own\n")
+    prepare("--update")
+    assert reported_to() == [URL, "", f"{URL}-own"]
+
+
+def test_no_timed_unit_hangs_for_ever_or_follows_daylight_saving_time():
+    prepare(f"a {EVERYTHING} {UNATTENDED}")
+    for name in ("backup", "copy", "prune", "monitor"):
+        path = SHOP / f"machine-1/streamkeep-{name}.service"
+        assert "TimeoutStartSec" in read_service(path) and " UTC\n" in path.with_suffix(".timer").read_text()
 
 
 @pytest.mark.parametrize(

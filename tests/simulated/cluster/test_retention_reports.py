@@ -7,7 +7,7 @@ import pytest
 
 from streamctl.cluster import Cluster
 from streamctl.reports.health import check_health
-from streamctl.reports.problems import faults, health_fields
+from streamctl.reports.problems import Strictness, faults, health_fields
 from streamctl.reports.retention.notices import abridged
 from streamctl.reports.topics import describe_topic, topic_fields
 from streamkeep import Producer
@@ -122,7 +122,7 @@ async def test_text_names_ten_readers_and_counts_the_rest_and_json_lists_all(sta
     assert [each.name for each in named] == [f"g{each}" for each in range(10)]
     assert not any("g10" in each.problem for each in named) and "g9,g10,g11,g12" in found[-1].command
     assert "3 more readers" in rest.problem
-    assert [list(each) for each in health_fields(found)["notices"]] == [
+    assert [list(each) for each in health_fields(found, Strictness())["notices"]] == [
         ["kind", "name", "problem", "code"]
     ] * 13
 

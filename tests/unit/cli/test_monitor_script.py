@@ -1,5 +1,6 @@
 """The script with which a prepared machine reports its health, by the convention of Healthchecks."""
 
+import os
 import sys
 
 import pytest
@@ -15,6 +16,7 @@ def report(tmp_path, monkeypatch):
         monkeypatch.delenv(name)
     monkeypatch.setattr(monitor, "RETRY_PAUSES_S", (0,))
     monkeypatch.setattr(monitor, "UNITS", tmp_path)
+    monkeypatch.setattr(monitor, "STATES", tmp_path)
 
     def report(url, *command):
         (tmp_path / "url").write_text(f"{url}\n")
@@ -56,6 +58,31 @@ def test_a_failed_or_unknown_copy_fails_a_healthy_cluster(report, tmp_path, monk
     with stand_in() as (server, requests):
         report(f"{server}/a", "true")
     assert requests[0][1] == path
+
+
+@pytest.mark.parametrize("unit", ["streamkeep-copy", "streamkeep-prune"])
+@pytest.mark.parametrize(
+    ("installed_days", "succeeded_days", "path"),
+    [(1, None, "/a"), (3, None, "/a/fail"), (9, 1, "/a"), (9, 3, "/a/fail"), (0, 3, "/a/fail")],
+)
+def test_a_unit_that_has_not_succeeded_for_two_days_fails_although_systemd_knows_no_failure(
+    report, tmp_path, monkeypatch, *, unit, installed_days, succeeded_days, path
+):
+    monkeypatch.setattr(monitor, "run_check", lambda _: (True, "success\n"))
+    (tmp_path / unit).mkdir()
+    for name, days in ((f"{unit}.service", installed_days), (f"{unit}/succeeded", succeeded_days)):
+        if days is not None:
+            (tmp_path / name).touch()
+            os.utime(tmp_path / name, ((tmp_path / name).stat().st_mtime - days * 86_400,) * 2)
+    with stand_in() as (server, requests):
+        report(f"{server}/a", "true")
+    assert requests[0][1] == path
+
+
+def test_a_machine_without_a_check_reports_nothing_but_an_empty_file_is_an_error(report):
+    assert report("# This machine has no check", "false") == 0
+    with pytest.raises(SystemExit, match="has no https"):
+        report("", "true")
 
 
 @pytest.mark.parametrize(("status", "body"), [(404, "not found"), (500, ""), (200, "OK (not found)")])

@@ -51,7 +51,8 @@ if TYPE_CHECKING:
 @click.option(
     "--monitor-url-file",
     metavar="FILE",
-    help="Report the cluster's health every five minutes to the URL in this file, as Healthchecks expects.",
+    help="Report the cluster's health every five minutes to the URLs in this file, as Healthchecks expects. "
+    "It has one line for each machine that reports.",
 )
 @click.option("--name", metavar="NAME", help="The name of the admin's context.  [default: the folder's]")
 @click.option("--use", "is_used", is_flag=True, help="Make it the current context.")

@@ -25,6 +25,7 @@ from streamkeep_local.certificates import Authority, write_private
 
 LIFETIME: Final = timedelta(days=365)
 
+_NO_URL: Final = b"# This machine has no check of its own. To make it report, replace this line with a URL.\n"
 _USAGES: Final = {
     "admin": [x509.OID_CLIENT_AUTH],
     "backup": [x509.OID_CLIENT_AUTH],
@@ -86,6 +87,20 @@ class Folder:
                     self._set(self.machine(number) / name, given_secrets[name])
                 else:
                     self._share(self.machine(number) / name, None)
+        if plan.monitor:
+            self._assign_urls(plan, given_secrets.get(URL_FILE, b"").splitlines(keepends=True))
+
+    def _assign_urls(self, plan: Plan, given: Sequence[bytes]) -> None:
+        """Give each monitor a check of its own, or none. A shared one would follow the latest report."""
+        paths = [
+            self.machine(number) / URL_FILE for number in plan.numbers if "monitor" in plan.services(number)
+        ]
+        if not given and not paths[0].exists():
+            raise CommandError(f"{paths[0]} is missing; put it back, or pass --monitor-url-file")
+        urls = given or [each.read_bytes() if each.exists() else _NO_URL for each in paths]
+        for place, path in enumerate(paths):
+            is_own = place < len(urls) and urls[place] not in urls[:place]
+            self._set(path, urls[place] if is_own else _NO_URL)
 
     def renew(self) -> None:
         """Renew the certificates that the CA has issued, and list the others in `kept`."""
@@ -206,7 +221,6 @@ def _secret_files(plan: Plan, number: int) -> list[str]:
     is_needed = {
         KEYS_FILE: plan.tier_credentials.endswith(KEYS_FILE),
         VAULT_KEYS_FILE: plan.vault_credentials.endswith(VAULT_KEYS_FILE) and number == 1,
-        URL_FILE: "monitor" in plan.services(number),
     }
     return [name for name in is_needed if is_needed[name]]
 

@@ -11,6 +11,8 @@ from streamkeep_common.seams.buckets.configuration import MACHINE, configure
 from streamkeep_common.seams.buckets.files import read_keys
 
 _MAX_URL_CHARACTERS: Final = 2_000
+_MAX_URLS: Final = 3
+"""The first three machines run a monitor."""
 _URL: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?([/?][!-\"$-~]*)?", re.ASCII)
 
 
@@ -27,7 +29,7 @@ def read_secrets(
         found[VAULT_KEYS_FILE] = _keys(plan.vault, plan.vault_options, vault_source)
     except ValueError as error:
         raise ValueError(f"--vault-options or --vault-credentials cannot be used: {error}") from None
-    found[URL_FILE] = None if url_file is None else _url_in(url_file)
+    found[URL_FILE] = None if url_file is None else _urls_in(url_file)
     return {name: text.encode() for name, text in found.items() if text is not None}
 
 
@@ -44,7 +46,7 @@ def _keys(url: str, options: str, source: str | None) -> str | None:
     return keys
 
 
-def _url_in(path: str) -> str:
+def _urls_in(path: str) -> str:
     try:
         with open(path, encoding="utf-8-sig", errors="replace") as file:
             text = file.read(_MAX_URL_CHARACTERS + 1)
@@ -53,6 +55,11 @@ def _url_in(path: str) -> str:
             f"cannot read --monitor-url-file: {error.strerror}. The URL is a secret, so save it in a file, "
             "and name that"
         ) from None
-    if len(text) > _MAX_URL_CHARACTERS or not _URL.fullmatch(text.strip()):
-        raise ValueError("--monitor-url-file must hold one https:// or http:// URL, without a user name")
-    return f"{text.strip()}\n"
+    urls = text.split()
+    if len(text) > _MAX_URL_CHARACTERS or not urls or not all(map(_URL.fullmatch, urls)):
+        raise ValueError("--monitor-url-file must hold https:// or http:// URLs, without a user name")
+    if len(set(urls)) < len(urls) or len(urls) > _MAX_URLS:
+        raise ValueError(
+            f"--monitor-url-file must hold another URL for each machine, and at most {_MAX_URLS}"
+        )
+    return "".join(f"{each}\n" for each in urls)

@@ -2,7 +2,7 @@
 
 A success is posted to the URL, and a failure to URL/fail, with the command's output as the body. The URL is a
 secret, so no message repeats it. This needs only the standard library, and so can report a broken
-installation too.
+installation too. If the file has only a comment, the machine has no check of its own, and reports nothing.
 """
 
 from __future__ import annotations
@@ -21,8 +21,11 @@ REQUEST_TIMEOUT_S = 10
 RETRY_PAUSES_S = (1, 5)
 MAX_BODY_BYTES = 10_000
 UNITS = Path("/etc/systemd/system")
+STATES = Path("/var/lib")
 VAULT_UNITS = ("streamkeep-copy.service", "streamkeep-prune.service")
 """The cluster does not know its vault, so its health says nothing about these."""
+MAX_SILENCE_S = 2 * 86_400
+"""Those units run daily, so each has missed a whole day if its last success is older."""
 IGNORED_ANSWERS = (b"OK (not found)", b"OK (rate limited)")
 """Healthchecks sends these with the status 200, although it has not recorded the report."""
 
@@ -48,7 +51,23 @@ def vault_problems() -> list[str]:
             problems.append(f"The last result of {unit} is unknown: {result}")
         elif result.strip() != "success":
             problems.append(f"{unit} has failed. See `journalctl -u {unit}`, and then start it again.\n")
+        elif problem := silence_problem(unit):
+            problems.append(problem)
     return problems
+
+
+def silence_problem(unit: str) -> str:
+    """Notice a unit that does not start, hangs, or failed before a reboot. Its `Result` is then a success."""
+    success = STATES / unit.removesuffix(".service") / "succeeded"
+    try:
+        since_s = (success if success.exists() else UNITS / unit).stat().st_mtime
+    except OSError as error:
+        return f"The last success of {unit} is unknown: {error}\n"
+    if time.time() - since_s <= MAX_SILENCE_S:  # noqa: TID251 - this script has only the standard library
+        return ""
+    return (
+        f"{unit} has not succeeded for two days. See `systemctl status {unit}`, its timer and its mounts.\n"
+    )
 
 
 def failure_url(url: str) -> str:
@@ -82,6 +101,8 @@ def report(url: str, body: bytes) -> str:
 
 def main(url_file: str, *command: str) -> int:
     url = Path(url_file).read_text(encoding="utf-8-sig").strip()
+    if url.startswith("#") and "\n" not in url:
+        return 0
     if not url.lower().startswith(("https://", "http://")):
         sys.exit(f"Error: {url_file} has no https:// or http:// URL")
     is_healthy, output = run_check(list(command))

@@ -47,10 +47,10 @@ async def retention_notices(
     except AuthenticationFailedError:
         raise
     except StreamkeepError as error:
-        reason = error.message or str(error)
+        return [kinds.RETENTION_UNCHECKED.of_failure(EVERY, error)]
     except TimeoutError:
         reason = f"there was no answer in {seconds_text(timeout_s)}"
-    return [kinds.RETENTION_UNCHECKED.of(EVERY, reason=reason)]
+        return [kinds.RETENTION_UNCHECKED.of(EVERY, reason=reason)]
 
 
 async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: bool = False) -> list[Reader]:

@@ -45,6 +45,8 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """For a table that has skipped an update, the digest of its types. It is "" if only other records of the
     task have failed, and None if none has, or if an earlier release has committed the offset.
     """
+    is_bounded: bool = False
+    """Whether the run had `until="end"`, so that health does not miss the application once it has ended."""
 
     # The session adds the rest to what its tasks commit.
     compacted_end: int = 0

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from streamctl.reports import health_kinds as kinds
-from streamctl.reports.problems import RELAYED, Audience, HealthKind, Wording, health_fields
+from streamctl.reports.problems import RELAYED, Audience, HealthKind, Strictness, Wording, health_fields
 from tests.support.source import ROOT
 
 KINDS = [
@@ -18,7 +18,7 @@ KINDS = [
 
 def class_of(kind):
     if kind.of("").is_warning:
-        return "warning"
+        return "unchecked" if kind.is_denied else "warning"
     return "notice" if kind.of("").is_notice else "passing" if kind.is_passing else "lasting"
 
 
@@ -28,7 +28,7 @@ def test_the_reference_lists_every_code_once_with_its_class():
 
 
 def test_the_json_has_the_code_beside_the_released_fields():
-    assert health_fields([kinds.NO_QUORUM.of("c")])["problems"] == [
+    assert health_fields([kinds.NO_QUORUM.of("c")], Strictness())["problems"] == [
         {"kind": "quorum", "name": "c", "problem": "no quorum: metadata cannot change", "code": "no-quorum"}
     ]
 

@@ -1,4 +1,4 @@
-"""A warning is a notice of a higher rank, which fails `cluster health` only on request."""
+"""A warning is a notice of a higher rank, which fails `cluster health` by default."""
 
 import json
 
@@ -10,6 +10,7 @@ from streamctl.console.summaries import workload_findings, worst_first
 from streamctl.main import cli
 from streamctl.reports import health_kinds as kinds
 from streamkeep.admin.tier_status import TierStatus
+from streamkeep.errors import AuthorizationFailedError, UnavailableError
 
 NOTICE = kinds.QUEUE_NEAR_LIMIT.of("mails")
 WARNING = kinds.QUEUE_AT_LIMIT.of("reports")
@@ -27,17 +28,17 @@ def health(monkeypatch):
     return run
 
 
-def test_a_warning_is_counted_and_shown_first_but_changes_nothing_that_scripts_read(health):
-    text = health([NOTICE, WARNING])
+def test_with_no_strict_a_warning_is_counted_and_shown_first_but_fails_nothing(health):
+    text = health([NOTICE, WARNING], "--no-strict")
     assert (text.exit_code, text.stdout) == (0, "healthy\n")
     assert text.stderr.index("1 warning") < text.stderr.index("Warning: queue") < text.stderr.index("Notice:")
-    data = json.loads(health([NOTICE, WARNING], "-o", "json").stdout)
+    data = json.loads(health([NOTICE, WARNING], "--no-strict", "-o", "json").stdout)
     assert (data["healthy"], data["problems"]) == (True, [])
     assert [each["name"] for each in data["notices"]] == ["mails", "reports"]
     assert data["warnings"] == data["notices"][1:]
 
 
-@pytest.mark.parametrize("wait", [(), ("--wait",)])
+@pytest.mark.parametrize("mode", [(), ("--strict",), ("--wait", "--strict")])
 @pytest.mark.parametrize(
     ("found", "exemption", "is_healthy"),
     [
@@ -51,17 +52,44 @@ def test_a_warning_is_counted_and_shown_first_but_changes_nothing_that_scripts_r
     ],
 )
 def test_strict_fails_for_every_problem_and_for_warnings_that_are_not_exempt(
-    health, wait, found, exemption, is_healthy
+    health, mode, found, exemption, is_healthy
 ):
-    text, data = (health(found, "--strict", *wait, *exemption, *form) for form in ((), ("-o", "json")))
+    text, data = (health(found, *mode, *exemption, *form) for form in ((), ("-o", "json")))
     assert text.exit_code == data.exit_code == (0 if is_healthy else 10)
     assert (text.stdout == "healthy\n") == json.loads(data.stdout)["healthy"] == is_healthy
     assert found[0].problem in text.output
 
 
-@pytest.mark.parametrize("options", [("--exempt-name", "a"), ("--strict", "--exempt-code", "no-quorum")])
+@pytest.mark.parametrize(
+    "options",
+    [("--no-strict", "--exempt-name", "a"), ("--wait", "--exempt-name", "a"), ("--exempt-code", "no-quorum")],
+)
 def test_an_exemption_that_can_have_no_effect_is_refused(health, options):
     assert health([], *options).exit_code == 2
+
+
+@pytest.mark.parametrize("found", [WARNING, PROBLEM])
+def test_waiting_fails_neither_for_warnings_nor_for_lasting_problems(health, found):
+    assert health([found], "--wait").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    "denied",
+    [
+        kinds.PARTITIONS_UNCHECKED.of("c", amount="3 partitions"),
+        kinds.LINKS_UNCHECKED.of_failure("all", AuthorizationFailedError("not yours")),
+    ],
+)
+def test_a_denied_check_is_shown_as_unchecked_and_fails_only_if_strict_is_typed(health, denied):
+    text, data = health([denied]), json.loads(health([denied], "-o", "json").stdout)
+    assert (text.exit_code, text.stdout) == (0, "healthy\n")
+    assert "1 check left out" in text.stderr and f"Unchecked: {denied.kind}" in text.stderr
+    assert data["healthy"] and [each["code"] for each in data["unchecked"]] == [denied.code]
+    assert health([denied], "--strict").exit_code == health([denied, WARNING]).exit_code == 10
+
+
+def test_a_check_that_fails_for_another_reason_fails_the_command(health):
+    assert health([kinds.LINKS_UNCHECKED.of_failure("all", UnavailableError("down"))]).exit_code == 10
 
 
 def test_the_console_shows_warnings_after_problems_and_before_other_notices():
