@@ -40,6 +40,7 @@ SET_BY_CHART = (
 """Settings that follow from other values, or that the pods' ports and probes do not allow."""
 OPTIONAL = (
     ("prune",),
+    ("allowDegraded",),
     ("confirmTopicChanges",),
     ("console", "args"),
     ("registry", "args"),

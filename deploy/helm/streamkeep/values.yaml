@@ -31,8 +31,8 @@ image:
 # Options for all pods: `labels`, `annotations`, `nodeSelector`, `tolerations`, `affinity`, `priorityClassName`,
 # `serviceAccountName` and `securityContext`, as well as further `env`, `volumes` and `volumeMounts`. Each workload's
 # `pod` takes the same options. Its maps are merged with these, and its lists replace them. Anti-affinity terms
-# are added to the chart's. Brokers, backups and the jobs `prepare` and `renew` keep the chart's service accounts,
-# and so does the job `provision` with `prune`.
+# are added to the chart's. Brokers, backups and the jobs `check`, `prepare` and `renew` keep the chart's service accounts,
+# and so does the job `provision` unless `prune` is off.
 # `env` follows Kubernetes' rules for `$(NAME)`, and takes no server settings other than listeners.
 # `envFrom` adds the variables of secrets or ConfigMaps, which the chart cannot check and its own override.
 # Each of `topologySpreadConstraints` replaces the chart's with the same `topologyKey`, and by default selects the
@@ -200,9 +200,10 @@ topics: []
 # compacted topic, as more partitions do. Without it, the job `provision` names them and fails. Set it for one upgrade.
 confirmTopicChanges: false
 # Users to create, each with a `name`. The password is the key `password` of the secret `passwordSecret`. Without that
-# option, it is generated once into the secret NAME-user-USER. An existing user's password is changed to the secret's
-# only with `updatePassword: true`. The names of enabled components are refused, and so is `admin` unless
-# `security.superUsers` lists it, because such a user would have their rights.
+# option, it is generated once into the secret NAME-user-USER. Each upgrade gives a user the password that its
+# secret has. `updatePassword: true` also replaces a password that the release has not set, such as one changed by hand.
+# The names of enabled components are refused, and so is `admin` unless `security.superUsers` lists it, because such a
+# user would have their rights.
 # @schema users
 users: []
 # ACLs to add. Each has a `principal`, and a `role` or `operations`. It applies to `topics`, `groups`,
@@ -214,8 +215,12 @@ acls: []
 # @schema quotas
 quotas: []
 # Remove the users, ACLs and quota limits that earlier values listed and these do not, including those of components that
-# are turned off. Topics are never removed. If this is off, the log of the job `provision` names what it would remove.
-prune: false
+# are turned off. Topics and rules that deny are never removed. If this is off, the log of the job `provision` names what
+# it would remove.
+prune: true
+# Let an upgrade restart the servers although one is down or a replica is out of sync, which can halt the cluster. Set it
+# for one upgrade, if that is the repair.
+allowDegraded: false
 
 registry:
   # Run the schema registry.

@@ -50,14 +50,14 @@ class Shop:
     def __init__(self, admin, environment, folder, defaults):
         self.admin, self.environment, self.folder = admin, environment, folder
         self.servers = {"coordinators": {"count": 1, "settings": defaults}, "brokers": {"count": 1}}
-        self.namespace = MemoryNamespace()
+        self.namespace, self.password = MemoryNamespace(), "secret"
 
     def prepare(self, **values):
         values = self.servers | values
         record.create(plan := plan_of(values), self.namespace)
         self.namespace.objects |= MemoryNamespace(release(values)).objects
         for user in plan.all_users:
-            (self.folder / user.secret).write_text("secret")
+            (self.folder / user.secret).write_text(self.password)
         return plan
 
     async def run(self, plan):
@@ -85,7 +85,6 @@ async def shop(cluster, tmp_path, monkeypatch):
 
     monkeypatch.setattr(job, "streamctl", in_this_process)
     monkeypatch.setattr("streamctl.ui.interrupts.heeded_signals", list)  # Only the main thread may.
-    monkeypatch.setattr(pruning, "DISCONNECT_S", 0)
     environment = {VARIABLES[name]: text for name, text in ClientSecurity(cluster.tls).options().items()}
     environment |= {"STREAMKEEP_BOOTSTRAP": cluster.bootstrap, pruning.IMAGE_VARIABLE: plan_of({}).image_name}
     async with connect(environment) as admin:
@@ -104,24 +103,49 @@ def leftovers_in(log):
 
 
 async def test_what_leaves_the_values_is_previewed_then_removed_and_a_rollback_restores_it(shop, capsys):
-    by_hand = Acl("User:till", "write", "topic", "a")
+    by_hand = Acl("User:other", "write", "topic", "a")
     await shop.upgrade(**TILL, topics=[{"name": "a"}])
-    await shop.admin.add_acls([by_hand])
+    await shop.admin.add_acls([by_hand, by_hand._replace(principal="User:till")])
+    before = await shop.actual()
     capsys.readouterr()
 
-    await shop.upgrade()
+    await shop.upgrade(prune=False)
     preview = leftovers_in(capsys.readouterr().out)
-    assert preview == [str(each) for each in (Login("till"), ALLOW, DENY, *sorted(LIMITS))]
-    assert await shop.actual() == {*OF_TILL, by_hand}
+    assert preview == [str(each) for each in (Login("till"), ALLOW, *sorted(LIMITS))]
+    assert await shop.actual() == before
 
-    await shop.upgrade(prune=True)
+    await shop.upgrade()
     log = capsys.readouterr().out
-    assert leftovers_in(log) == preview and "\n".join(f"Removed {each}" for each in preview) in log
-    assert (await shop.actual(), shop.recorded()) == ({by_hand}, set())
+    assert "Removed user till" in log and f"Keeping `{DENY}`" in log
+    assert (await shop.actual(), shop.recorded()) == ({by_hand, DENY}, {DENY})
     await shop.admin.describe_topic("a")
 
-    await shop.upgrade(**TILL, prune=True)
+    await shop.upgrade(**TILL)
     assert (await shop.actual(), shop.recorded()) == ({*OF_TILL, by_hand}, OF_TILL)
+
+
+async def test_a_certificate_keeps_the_listed_rights_of_a_user_that_leaves(shop):
+    await shop.upgrade(**TILL)
+    await shop.upgrade(**TILL | {"users": []})
+    assert await shop.actual() == shop.recorded() == OF_TILL - {Login("till")}
+
+
+async def test_a_password_follows_its_secret_but_one_that_was_revoked_by_hand_does_not_return(shop):
+    async def accepts(password):
+        return await job._is_accepted(Password("till", password), shop.environment)
+
+    for shop.password in "first", "second", "third":
+        await shop.upgrade(**TILL)
+    assert [await accepts(each) for each in ("second", "third")] == [False, True]
+
+    await shop.admin.set_password("till", "by hand")
+    for _ in range(2):
+        with pytest.raises(JobError, match="this release did not set it"):
+            await shop.upgrade(**TILL)
+    assert not await accepts("third")
+    for shop.password in "by hand", "fourth":
+        await shop.upgrade(**TILL)
+    assert await accepts("fourth")
 
 
 async def test_a_removed_users_open_consumer_fails_although_others_may_still_read(shop, cluster):
@@ -137,7 +161,7 @@ async def test_a_removed_users_open_consumer_fails_although_others_may_still_rea
         await consumer.assign([("open", 0)], start="earliest")
         records = aiter(consumer)
         assert (await anext(records)).value == b"first"
-        await shop.upgrade(prune=True, **everybody)
+        await shop.upgrade(**everybody)
         with pytest.raises(AuthenticationFailedError):
             await anext(records)
 
@@ -145,7 +169,7 @@ async def test_a_removed_users_open_consumer_fails_although_others_may_still_rea
 async def test_a_limit_leaves_its_quota_alone_and_one_that_was_set_by_hand_stays(shop):
     await shop.upgrade(quotas=[{"clientId": "c", "produce": 1, "fetch": 2}])
     await shop.admin.set_quota(Quota(client_id="c", connections=3))
-    await shop.upgrade(quotas=[{"clientId": "c", "fetch": 2}], prune=True)
+    await shop.upgrade(quotas=[{"clientId": "c", "fetch": 2}])
     assert await shop.admin.list_quotas() == [Quota("", "c", fetch_bytes_per_s=2, connections=3)]
 
 
@@ -168,8 +192,8 @@ async def test_the_recorded_rules_are_those_that_streamctl_adds(shop):
     }
     await shop.upgrade(acls=acls, mirror=SWITCHES["mirror"]["mirror"] | {"operator": True}, **components)
     assert await shop.actual() == shop.recorded() >= set(rules_of(acls[0]))
-    await shop.upgrade(prune=True)
-    assert not await shop.actual()
+    await shop.upgrade()
+    assert await shop.actual() == set(rules_of(acls[1]))
 
 
 @pytest.mark.parametrize(
@@ -178,14 +202,21 @@ async def test_the_recorded_rules_are_those_that_streamctl_adds(shop):
         {"acls": [{**READ, "host": "10.0.0.*"}]},
         {"acls": [{"principal": "User:till", "role": "reader"}]},
         {"quotas": [{"principal": "User:till", "fetch": "much"}]},
-        {"topics": [{"name": ".."}]},
     ],
 )
-async def test_nothing_is_removed_after_a_failed_addition(shop, mistake):
-    await shop.upgrade(**TILL)
+async def test_a_failed_addition_keeps_leftover_rules_but_no_leftover_user(shop, mistake):
+    other = {**READ, "principal": "User:other"}
+    await shop.upgrade(**TILL | {"acls": [*TILL["acls"], other]})
     with pytest.raises(JobError, match="failed"):
-        await shop.upgrade(prune=True, **mistake)
-    assert await shop.actual() == OF_TILL <= shop.recorded()
+        await shop.upgrade(**mistake)
+    assert await shop.actual() == {DENY, *rules_of(other)} <= shop.recorded()
+
+
+async def test_a_mistaken_topic_delays_no_revocation(shop):
+    await shop.upgrade(acls=[READ])
+    with pytest.raises(JobError, match="topic apply failed"):
+        await shop.upgrade(topics=[{"name": ".."}])
+    assert not await shop.actual()
 
 
 async def test_a_failed_removal_stops_the_rest_and_the_next_run_finishes(shop, monkeypatch):
@@ -195,31 +226,31 @@ async def test_a_failed_removal_stops_the_rest_and_the_next_run_finishes(shop, m
     await shop.upgrade(**TILL)
     with monkeypatch.context() as patch, pytest.raises(JobError, match=r"removing `allow.*no quorum"):
         patch.setattr(Admin, "remove_acls", refuse)
-        await shop.upgrade(prune=True)
-    assert await shop.actual() == OF_TILL - {Login("till")} <= shop.recorded()
-    await shop.upgrade(prune=True)
-    assert not await shop.actual()
+        await shop.upgrade(users=TILL["users"])
+    assert await shop.actual() == OF_TILL <= shop.recorded()
+    await shop.upgrade(users=TILL["users"])
+    assert await shop.actual() == {Login("till"), DENY}
 
 
 async def test_a_job_that_dies_while_it_adds_leaves_nothing_without_an_owner(shop, monkeypatch):
-    async def die(*_):
+    async def die(*_, **__):
         raise asyncio.CancelledError
 
     with monkeypatch.context() as patch, pytest.raises(asyncio.CancelledError):
-        patch.setattr(job, "quorum_faults", die)
+        patch.setattr(pruning.Pruner, "finish", die)
         await shop.upgrade(**TILL)
     assert await shop.actual() == OF_TILL
-    await shop.upgrade(prune=True)
-    assert not await shop.actual()
+    await shop.upgrade()
+    assert await shop.actual() == {DENY}
 
 
 async def test_a_listed_rule_is_taken_over_but_not_a_user_with_another_password(shop):
     await shop.admin.create_user("till", "another")
     await shop.admin.add_acls([ALLOW])
     with pytest.raises(JobError, match="password differs"):
-        await shop.upgrade(**TILL, prune=True)
-    await shop.upgrade(prune=True)
-    assert await shop.actual() == {Login("till")}
+        await shop.upgrade(**TILL)
+    await shop.upgrade()
+    assert await shop.actual() == {Login("till"), DENY}
 
 
 async def test_a_user_from_before_the_record_is_recorded_together_with_its_denies(shop, monkeypatch):
@@ -252,14 +283,14 @@ async def test_a_role_that_was_added_by_hand_keeps_the_schemas_that_it_shared_wi
     by_hand = rules_of({"principal": "User:bi", "role": "reader", "topics": ["a"], "groups": ["g"]})
     await shop.admin.add_acls(by_hand)
     await shop.upgrade(acls=[{"principal": "User:bi", "role": "writer", "topics": ["a"]}])
-    await shop.upgrade(prune=True)
+    await shop.upgrade()
     assert await shop.actual() == set(by_hand)
     assert "Keeping `allow User:bi read on subject 'a-value'`" in capsys.readouterr().out
 
 
 async def test_the_admin_keeps_its_access_when_its_password_is_removed(shop):
     await shop.upgrade(users=[{"name": "admin"}], security={"superUsers": ["User:admin"]})
-    await shop.upgrade(prune=True)
+    await shop.upgrade()
     assert not await shop.actual()
 
 
@@ -270,7 +301,7 @@ async def test_without_its_record_the_job_removes_nothing_and_names_who_stays(sh
     if kind != "deleted":
         shop.namespace.objects[RECORD] = record.written(stored, record.Record("another", OF_TILL))
     for _ in range(2):
-        await shop.upgrade(prune=True)
+        await shop.upgrade()
         log = capsys.readouterr().out
         assert "never removed: the users till" in log and "never removed: ACL rules of User:till" in log
     assert (await shop.actual(), shop.recorded()) == (OF_TILL, set())
@@ -293,10 +324,10 @@ async def test_an_unusable_record_stops_only_a_job_that_prunes(shop, trouble, mo
             await shop.run(plan)
 
     with pytest.raises(JobError, match=f"(?s){trouble}.*no user, ACL or quota was added"):
-        await upgrade(prune=True, topics=[{"name": trouble}])
+        await upgrade(topics=[{"name": trouble}])
     assert not await shop.actual()
     await shop.admin.describe_topic(trouble)
-    await upgrade()
+    await upgrade(prune=False)
     assert await shop.actual() == OF_TILL
     log = capsys.readouterr().out
     assert "leftovers are unknown" in log and "Nothing that is recorded" not in log
@@ -312,17 +343,15 @@ async def test_a_job_changes_nothing_more_once_a_later_upgrade_has_begun(shop, c
     monkeypatch.setattr(Admin, change, and_then_upgrade)
     with pytest.raises(ReplacedError):
         await shop.upgrade(**TILL)
-        await shop.upgrade(prune=True)
-    assert await shop.actual() == (
-        {DENY, Login("till")} if change == "create_user" else OF_TILL - {Login("till")}
-    )
+        await shop.upgrade()
+    assert await shop.actual() == ({DENY, Login("till")} if change == "create_user" else {DENY})
     assert shop.recorded() == OF_TILL
 
 
 async def test_an_earlier_job_that_is_retried_with_the_latest_plan_but_its_own_image_removes_nothing(shop):
     await shop.upgrade(**TILL)
     with pytest.raises(ReplacedError):
-        await shop.upgrade(prune=True, image={"tag": "later"})
+        await shop.upgrade(image={"tag": "later"})
     assert await shop.actual() == OF_TILL
 
 

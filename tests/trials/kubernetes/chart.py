@@ -182,6 +182,19 @@ def _upgrade(shop):
     with shop.client.step("helm upgrade, which restarts everything", ORDERLY_S):
         shop.apply(pods={"annotations": {"trial": "upgraded"}})
     assert not set(before.values()) & set(shop.pods().values())
+    _refuse_while_degraded(shop)
+
+
+def _refuse_while_degraded(shop):
+    """An image that no node has keeps coordinator 1 down, until its pod is deleted."""
+    pod = f"{shop.name}-coordinator-1"
+    with shop.client.step("an upgrade is refused while a coordinator is down", ORDERLY_S):
+        shop.kubectl("set", "image", f"pod/{pod}", "coordinator=streamkeep:missing")
+        shop.kubectl("wait", "--for=condition=Ready=false", f"pod/{pod}", "--timeout=120s")
+        shop.check_refused("allowDegraded", pods={"annotations": {"trial": "degraded"}})
+        shop.kubectl("delete", "pod", pod)
+        shop.kubectl("wait", "--for=create", f"pod/{pod}", "--timeout=120s")
+        shop.kubectl("wait", "--for=condition=Ready", f"pod/{pod}", "--timeout=120s")
 
 
 def _grow_and_shrink(shop):

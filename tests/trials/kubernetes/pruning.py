@@ -9,7 +9,6 @@ from tests.trials.kubernetes.releases import APPLICATION
 
 READERS = Path(__file__).with_name("open_readers.py")
 VALUES = {
-    "prune": True,
     "users": [*APPLICATION["users"], {"name": "till"}],
     "acls": [*APPLICATION["acls"], {"principal": "User:till", "operations": ["write"], "topics": ["listed"]}],
 }
@@ -18,19 +17,21 @@ VALUES = {
 def remove_and_restore(release):
     """The release has VALUES, and its client writes to `events`.
 
-    The rule by which the user reads is added by hand, so only the user's removal can stop its readers.
+    The rule by which the user reads is for all users, so only the user's removal can stop its readers.
     """
 
     def of_till():
         rules = json.loads(release.streamctl("acl", "list", "User:till", "-o", "json"))
-        return "till" in release.streamctl("user", "list", "-o", "name").split(), {it["name"] for it in rules}
+        exists = "till" in release.streamctl("user", "list", "-o", "name").split()
+        return exists, {(it["principal"], it["name"]) for it in rules}
 
     def read(until):
         addresses = (f"{release.name}{each}.{release.namespace}.svc" for each in ("", "-kafka"))
         return release.client.run("python", "-", *addresses, password, until, stdin=READERS.read_text())
 
     servers, password = release.pods(), release.secret("user-till", "password")
-    release.streamctl("acl", "add", "User:till", "--operation=read", "--topic=events")
+    for principal in ("User:*", "User:till"):
+        release.streamctl("acl", "add", principal, "--operation=read", "--topic=events")
     with ThreadPoolExecutor() as pool:
         readers = pool.submit(read, "refused")
         release.cluster.until(
@@ -39,11 +40,11 @@ def remove_and_restore(release):
         assert not readers.done(), readers.result()
         release.apply(users=APPLICATION["users"], acls=APPLICATION["acls"])
         say(f"  a user and an ACL left the values: {readers.result().strip()}")
-    assert of_till() == (False, {"events"})
+    assert of_till() == (False, {("User:*", "events")})
 
     release.helm("rollback", "--wait", "--wait-for-jobs", "--timeout=6m")
     release.values |= VALUES
-    assert of_till() == (True, {"events", "listed"})
+    assert of_till() == (True, {("User:*", "events"), ("User:till", "listed")})
     read("read")
     assert release.pods() == servers
-    say("  a rollback restored both, and an ACL that was added by hand survived")
+    say("  a rollback restored both, but not the user's ACL that was added by hand")

@@ -11,7 +11,16 @@ from hypothesis import strategies as st
 
 from streamkeep import Acl
 from streamkeep_chart import record
-from streamkeep_chart.ownership import Limit, Login, leftovers, owned, report, steps, wanted_by
+from streamkeep_chart.ownership import (
+    Limit,
+    Login,
+    leftovers,
+    owned,
+    report,
+    steps,
+    wanted_by,
+    with_own_password,
+)
 from streamkeep_chart.plan import JobError
 from streamkeep_common.authorization.authorizer import Authorizer
 from tests.support.release import unpack
@@ -43,11 +52,11 @@ def granted(entries):
 @given(ENTRIES, ENTRIES, ENTRIES)
 def test_pruning_that_stops_anywhere_grants_nothing_in_passing_and_can_be_resumed(recorded, wanted, others):
     before = recorded | wanted | others
-    after = wanted | (others - recorded)
+    after = wanted | (others - recorded) | {each for each in recorded if isinstance(each, Acl) and each.deny}
     actual = set(before)
     for step in steps(leftovers(recorded, wanted, before, ADMIN)):
         actual -= set(step) if isinstance(step, list) else {step}
-        assert granted(actual) <= granted(before) | granted(after)
+        assert granted(actual) <= granted(before)
         assert actual - set(leftovers(owned(recorded, wanted, actual, set()), wanted, actual, ADMIN)) == after
     assert actual == after
 
@@ -63,26 +72,20 @@ def test_an_existing_user_is_taken_over_only_with_its_password():
     assert owned(set(), users, users, {Login("a")}) == {Login("a")}
 
 
-def test_the_job_keeps_the_rules_that_allow_itself():
-    allow = Acl(ADMIN, "alter", "cluster")
-    rules = {allow, allow._replace(deny=True)}
-    assert leftovers(rules, set(), rules, ADMIN) == [allow._replace(deny=True)]
+def test_the_job_keeps_denials_and_the_rules_that_allow_itself():
+    rules = {Acl(ADMIN, "alter", "cluster"), Acl("User:a", "alter", "cluster", deny=True)}
+    assert leftovers(rules, set(), rules, ADMIN) == []
 
 
-@pytest.mark.parametrize("denied", ["User:a", "User:*", "Group:g"])
-@pytest.mark.parametrize("operation", ["read", "all"])
-def test_no_schemas_are_kept_that_a_leaving_deny_held_back(denied, operation):
-    by_hand = Acl("User:a", "write", "topic", "pay", prefix=True)
-    allow = Acl("User:a", "read", "subject", "pay", prefix=True)
-    deny = Acl(denied, operation, "subject", "payroll-value", deny=True)
-    actual = {by_hand, allow, deny}
-    assert leftovers({allow, deny}, set(), actual, ADMIN) == [allow, deny]
-    assert leftovers({allow, deny}, {deny}, actual, ADMIN) == []
+def test_only_a_recorded_user_whose_password_was_not_changed_by_hand_follows_its_secret():
+    recorded = {Login("same"), Login("changed"), Login("of-0.8.0")}
+    actual = dict.fromkeys(("same", "changed", "of-0.8.0", "stranger"), "1")
+    assert with_own_password(recorded, {"same": "1", "changed": "0"}, actual) == {"same", "of-0.8.0"}
 
 
 def test_no_request_has_more_rules_than_the_cluster_takes():
-    rules = [Acl("User:a", "read", "topic", str(number), deny=number > 1_000) for number in range(1_003)]
-    assert [len(each) for each in steps(rules)] == [1_000, 1, 2]
+    rules = [Acl("User:a", "read", "topic", str(number)) for number in range(1_003)]
+    assert [len(each) for each in steps(rules)] == [1_000, 3]
 
 
 def test_a_rule_that_two_roles_share_stays_with_either():
@@ -99,21 +102,19 @@ def test_a_component_that_is_turned_off_leaves_its_rules_and_users():
         assert name in left
 
 
-def test_the_report_names_the_leftovers_and_what_a_removed_user_is_still_allowed():
+def test_the_report_names_the_leftovers_and_the_denials_that_stay():
     recorded = {Login("a"), Limit("User:a", "c", "fetch"), Acl("User:a", "read", "topic", "x", deny=True)}
     actual = {*recorded, Acl("User:a", "read", "topic", "*")}
     lines = list(report(leftovers(recorded, set(), actual, ADMIN), recorded, set(), actual))
-    assert lines[1:4] == [
-        "  user a",
-        "  deny User:a read on topic 'x'",
-        "  fetch quota of User:a with client id 'c'",
-    ]
-    assert "Other rules allow User:a" in lines[4] and "never removed: ACL rules of User:a" in lines[5]
+    assert lines[1:3] == ["  user a", "  fetch quota of User:a with client id 'c'"]
+    assert "Keeping `deny User:a read" in lines[3] and "never removed: ACL rules of User:a" in lines[4]
 
 
 @given(ENTRIES, st.text())
 def test_a_record_reads_as_it_was_written(entries, name):
-    written = record.Record("id", {*entries, Acl(name, "read", "group", name), Limit("", name, "fetch")})
+    written = record.Record(
+        "id", {*entries, Acl(name, "read", "group", name), Limit("", name, "fetch")}, {name: "1"}
+    )
     assert record.read(record.written(EMPTY, written)) == written
 
 
@@ -167,26 +168,14 @@ def test_a_job_that_prunes_shares_its_account_with_no_other_pod(prune, account):
 
 
 def test_neither_pruning_nor_the_registry_restarts_a_server():
-    off, on = (of_kind(release(each), "StatefulSet") for each in ({}, SWITCHES["registry"] | {"prune": True}))
+    off, on = (
+        of_kind(release(each), "StatefulSet") for each in ({}, SWITCHES["registry"] | {"prune": False})
+    )
     assert off == on
 
 
-def test_the_reused_values_of_a_chart_without_pruning_leave_it_off(tmp_path):
+def test_the_reused_values_of_a_chart_without_pruning_turn_it_on(tmp_path):
     chart, defaults = shutil.copytree(CHART, tmp_path / "chart"), "deploy/helm/streamkeep/values.yaml"
     shutil.copy(unpack("82b07804", tmp_path, defaults) / defaults, chart)
     program = named(release({}, chart=chart), "ConfigMap", f"{NAME}-provision")
-    assert json.loads(program["data"]["plan.json"])["prune"] is False
-
-
-def test_the_report_warns_of_a_leaving_denial_only_if_a_rule_that_stays_then_allows_more():
-    denial, everyone = Acl("User:a", "read", "topic", "pay", deny=True), Acl("User:*", "read", "topic", "*")
-
-    def warnings(recorded, wanted, by_hand=()):
-        actual = {*recorded, *by_hand}
-        lines = report(leftovers(recorded, wanted, actual, ADMIN), recorded, wanted, actual)
-        return [each for each in lines if each.startswith("Warning")]
-
-    expected = [f"Warning: removing `{denial}` widens access, because of `{everyone}`."]
-    assert warnings({denial, everyone}, {everyone}) == warnings({denial}, set(), [everyone]) == expected
-    assert warnings({denial, everyone}, set()) == []
-    assert warnings({denial}, set(), [everyone, denial._replace(operation="all")]) == []
+    assert json.loads(program["data"]["plan.json"])["prune"] is True

@@ -8,6 +8,7 @@ acls:
 {{- end }}
 {{- if .Values.console.enabled }}
 - {principal: "User:console", operations: [describe], cluster: true, topics: ["*"], groups: ["*"]}
+- {principal: "User:console", operations: [describe], prefix: true, topics: [__]}
 {{- end }}
 {{- with include "streamkeep.consoleRegistryUser" . }}
 - {principal: "User:{{ . }}", operations: [read, write, delete, alter], subjects: ["*"]}
@@ -76,10 +77,11 @@ acls:
   "registry_user" (include "streamkeep.registryUser" . | fromJson | default nil)
   "acls" (concat ($components | default list) .Values.acls | default list)
   "quotas" .Values.quotas
-  "prune" (.Values.prune | default false)
+  "prune" (ne (toString .Values.prune) "false")
   "tier_url" (.Values.tier.enabled | ternary .Values.tier.url "")
   "settings" $settings
   "confirm_topic_changes" (.Values.confirmTopicChanges | default false)
+  "server_pods" (print (include "streamkeep.serverTemplate" (list . "coordinator")) (include "streamkeep.serverTemplate" (list . "broker")) | sha256sum)
   "topics" $topics) -}}
 {{- end -}}
 
@@ -93,7 +95,7 @@ data:
   {{- dict "plan.json" (include "streamkeep.plan" (first .)) | toYaml | nindent 2 }}
 {{- end -}}
 
-{{/* (root, job, further metadata): an account that may read the release's claims and plan, keep its secrets, and create its record. */}}
+{{/* (root, job, further metadata): an account that may read the release's claims, pods and plan, keep its secrets, and create its record. */}}
 {{- define "streamkeep.jobAccount" -}}
 {{- $root := first . -}}
 {{- $name := include "streamkeep.name" $root -}}
@@ -115,7 +117,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 {{ $metadata }}
 rules:
-- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+- {apiGroups: [""], resources: [persistentvolumeclaims{{ if $isHook }}, pods{{ end }}], verbs: [list]}
 - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-provision{{ if $isHook }}, {{ $name }}-owned{{ end }}]}
 {{- with $secrets }}
 - {apiGroups: [""], resources: [secrets], verbs: [get{{ if $isIssuer }}, update{{ end }}], resourceNames: {{ toJson . }}}
@@ -155,7 +157,7 @@ containers:
   {{- end }}
 volumes:
 {{- /* These two compare the cluster with the values last applied, which a refused upgrade has not changed. */}}
-- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ has $job (list "test" "wait") | ternary "provision" $job }}}}
+- {name: program, configMap: {name: {{ include "streamkeep.name" (first .) }}-{{ has $job (list "test" "wait") | ternary "provision" (eq $job "check" | ternary "prepare" $job) }}}}
 {{- range slice . 2 }}
 - {{ toJson . }}
 {{- end }}

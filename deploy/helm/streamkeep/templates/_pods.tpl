@@ -27,8 +27,8 @@ The template "streamkeep.pod.COMPONENT" gives what is particular to it, as a pod
   (dict "name" "STREAMKEEP_KEY_FILE" "value" (printf "/%s/tls.key" $folder))
   (dict "name" "STREAMKEEP_SERVER_NAME" "value" "streamkeep")) -}}
 {{- $secret := dict "secretName" (include "streamkeep.tlsSecret" (list $root $own.certificate)) "defaultMode" 0440 -}}
-{{- /* The first installation has no certificates yet when this job runs. */ -}}
-{{- if eq $component "prepare" }}{{ $_ := set $secret "optional" true }}{{ end -}}
+{{- /* The first installation has no certificates yet when these jobs run. */ -}}
+{{- if has $component (list "check" "prepare") }}{{ $_ := set $secret "optional" true }}{{ end -}}
 {{- $mounts = append $mounts (dict "name" $folder "mountPath" (print "/" $folder) "readOnly" true) -}}
 {{- $volumes = append $volumes (dict "name" $folder "secret" $secret) -}}
 {{- end -}}

@@ -87,15 +87,21 @@ affinity:
     {{- end }}
 {{- end -}}
 
-{{- define "streamkeep.statefulSet" -}}
+{{/* The template of a role's pods. Any change to it restarts them. */}}
+{{- define "streamkeep.serverTemplate" -}}
 {{- $root := first . -}}
-{{- $role := last . -}}
-{{- $values := get $root.Values (print $role "s") -}}
-{{- $pod := include "streamkeep.pod" (append . $values) | fromYaml -}}
+{{- $pod := include "streamkeep.pod" (append . (get $root.Values (print (last .) "s"))) | fromYaml -}}
 {{- with $root.Values.outside }}{{ if .enabled -}}
 {{- /* A server reads its addresses only when it starts. Counts are left out, so that scaling restarts nobody. */ -}}
 {{- $_ := set $pod.metadata.annotations "streamkeep/outside" (printf "%s %s %v" .type .host .nodePortBase) -}}
 {{- end }}{{ end -}}
+{{- toYaml $pod -}}
+{{- end -}}
+
+{{- define "streamkeep.statefulSet" -}}
+{{- $root := first . -}}
+{{- $role := last . -}}
+{{- $values := get $root.Values (print $role "s") -}}
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "streamkeep.metadata" (append . $role) }}
@@ -108,7 +114,7 @@ spec:
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "streamkeep.selector" . | nindent 6 }}
-  template: {{- toYaml $pod | nindent 4 }}
+  template: {{- include "streamkeep.serverTemplate" . | nindent 4 }}
   volumeClaimTemplates:
   {{- range until (int ($values.storage.volumes | default 1)) }}
   {{- /* The API server adds the version and the kind, and Argo CD would report them as a difference. */}}

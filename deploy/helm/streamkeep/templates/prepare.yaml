@@ -23,3 +23,24 @@ kind: Job
 spec:
   backoffLimit: 0
   template: {{- include "streamkeep.pod" (list . "prepare" .Values.jobs) | nindent 4 }}
+{{- /*
+Refuses to restart the servers of a degraded cluster. It is a job of its own, with the program and the account of the one
+above, because it must not run before a rollback, which takes no values that could override it.
+*/ -}}
+{{- define "streamkeep.pod.check" -}}
+certificate: admin
+serviceAccountName: {{ include "streamkeep.name" . }}-prepare
+automountServiceAccountToken: true
+{{ include "streamkeep.jobPod" (list . "check") }}
+{{- end -}}
+
+{{- if not .Values.allowDegraded }}
+{{- $between := dict "annotations" (merge (dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "-15") $then.annotations) }}
+---
+apiVersion: batch/v1
+kind: Job
+{{ include "streamkeep.metadata" (list . "check" "check" $between) }}
+spec:
+  backoffLimit: 0
+  template: {{- include "streamkeep.pod" (list . "check" .Values.jobs) | nindent 4 }}
+{{- end }}

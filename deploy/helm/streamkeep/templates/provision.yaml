@@ -18,7 +18,7 @@ automountServiceAccountToken: true
 {{- /* Whoever can change the record decides what is pruned, so a job that prunes shares its account with no other pod. */ -}}
 {{- define "streamkeep.provisionAccount" -}}
 {{- $given := .Values.jobs.pod.serviceAccountName | default .Values.pods.serviceAccountName -}}
-{{- if and $given (not .Values.prune) }}{{ $given }}{{ else }}{{ include "streamkeep.name" . }}-provision{{ end -}}
+{{- if and $given (eq (toString .Values.prune) "false") }}{{ $given }}{{ else }}{{ include "streamkeep.name" . }}-provision{{ end -}}
 {{- end -}}
 
 {{- /* The hook compares new values with this plan, so it outlives the release, as the volumes do. */ -}}

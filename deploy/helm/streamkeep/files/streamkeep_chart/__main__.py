@@ -1,4 +1,4 @@
-"""Runs one of the chart's jobs: `python -m streamkeep_chart prepare|provision|wait|renew|test`."""
+"""Runs one of the chart's jobs: `python -m streamkeep_chart check|prepare|provision|wait|renew|test`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from streamkeep import StreamkeepError
-from streamkeep_chart import guards, record, secrets
+from streamkeep_chart import guards, record, rollout, secrets
 from streamkeep_chart.kubernetes import ApiServer
 from streamkeep_chart.plan import JobError, Plan, ReplacedError
 from streamkeep_chart.provision import provision, until_replaced, wait_for_replicas
@@ -33,6 +33,9 @@ def run(job: str) -> None:
         return
     if job == "wait":
         asyncio.run(wait_for_replicas(plan, os.environ))
+        return
+    if job == "check":
+        asyncio.run(rollout.check_rollout(plan, namespace, os.environ))
         return
     if job == "test":
         asyncio.run(verify(plan, os.environ))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from streamkeep import Admin, Password
+from streamkeep import Admin, Client, Password
 from streamkeep.security import ClientSecurity
 
 
@@ -12,3 +12,8 @@ def connect(environment: Mapping[str, str], password: Password | None = None) ->
     """Connect as the admin, or as the user of `password`, which takes precedence over a certificate."""
     tls = ClientSecurity.from_environment(environment).tls
     return Admin(environment["STREAMKEEP_BOOTSTRAP"], tls=tls, credentials=password)
+
+
+def client_of(environment: Mapping[str, str]) -> Client:
+    """Connect as the admin, for requests that `Admin` does not offer."""
+    return Client(environment["STREAMKEEP_BOOTSTRAP"], tls=ClientSecurity.from_environment(environment).tls)

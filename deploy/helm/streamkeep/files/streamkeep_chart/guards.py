@@ -42,7 +42,7 @@ def _claims(plan: Plan, namespace: Namespace) -> list[re.Match[str]]:
     return [claim for name in kept if (claim := CLAIM.fullmatch(name))]
 
 
-def _earlier_plan(plan: Plan, namespace: Namespace) -> dict[str, Any] | None:
+def earlier_plan(plan: Plan, namespace: Namespace) -> dict[str, Any] | None:
     """Return the plan that was applied last, also after `helm uninstall`. It binds while volumes exist."""
     program = namespace.get("configmaps", f"{plan.name}-provision")
     return json.loads(program["data"]["plan.json"]) if program and _claims(plan, namespace) else None
@@ -68,7 +68,7 @@ def check_volumes(plan: Plan, namespace: Namespace) -> None:
 
 def check_trust(plan: Plan, namespace: Namespace) -> None:
     """The CA stays the same. It would not after an upgrade that leaves out the values file, for example."""
-    earlier = _earlier_plan(plan, namespace)
+    earlier = earlier_plan(plan, namespace)
     before = earlier["trust"] if earlier else plan.trust
     if before != plan.trust and not plan.allow_new_ca:
         raise JobError(
@@ -97,7 +97,7 @@ async def check_removals(plan: Plan, namespace: Namespace, environment: Mapping[
 
     The cluster is asked only if the values remove one, so that an upgrade can repair a cluster that is down.
     """
-    if not (earlier := _earlier_plan(plan, namespace)):
+    if not (earlier := earlier_plan(plan, namespace)):
         return
     drops_bucket = earlier["tier_url"] and not plan.tier_url
     if (

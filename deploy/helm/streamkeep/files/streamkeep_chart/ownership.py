@@ -12,8 +12,6 @@ from typing import Any, NamedTuple
 from streamctl.commands.acl.roles import role_acls, schemas_needed_by
 from streamkeep import Acl, Quota
 from streamkeep_chart.plan import ACL_RESOURCES, Plan
-from streamkeep_common.authorization.authorizer import may_overlap
-from streamkeep_common.authorization.exposure import widening_warnings
 
 QUOTA_LIMITS = {
     "produce": "produce_bytes_per_s",
@@ -101,35 +99,39 @@ def owned(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], proven: 
     return {*(wanted - strangers), *(recorded & actual)}
 
 
-def leftovers(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], admin: str) -> list[Entry]:
-    """Return what is to be removed, in an order that grants nothing in passing.
+def with_own_password(
+    recorded: Set[Entry], passwords: Mapping[str, str], actual: Mapping[str, str]
+) -> set[str]:
+    """Return the recorded users whose password nobody has changed by hand. Both mappings have passwords' ids.
 
-    The rules that allow `admin`, the job's own principal, are never among them. Nor is the right to read the
-    schemas of a topic that a rule added by hand allows, which `streamctl acl remove --role` keeps too,
-    unless a deny that narrows that right is leaving.
+    Only these follow their secrets. For another, the secret may hold the very password that was revoked.
+    """
+    return {
+        name for name, now in actual.items() if Login(name) in recorded and passwords.get(name, now) == now
+    }
+
+
+def leftovers(recorded: Set[Entry], wanted: Set[Entry], actual: Set[Entry], admin: str) -> list[Entry]:
+    """Return what is to be removed: users, then rules, then limits.
+
+    Rules that deny are never among them, because removing one widens access. Nor are the rules that allow
+    `admin`, the job's own principal, or the right to read the schemas of a topic that a rule added by hand
+    allows, which `streamctl acl remove --role` keeps too.
     """
     found = (recorded & actual) - wanted
     needed = schemas_needed_by(each for each in actual - recorded - wanted if isinstance(each, Acl))
-    denies = [each for each in found if isinstance(each, Acl) and each.deny]
-    spared = {each for each in needed if each in found and not any(may_overlap(each, it) for it in denies)}
-    spared |= {each for each in found if isinstance(each, Acl) and each.principal == admin and not each.deny}
-    return sorted(found - spared, key=lambda each: (_rank(each), each))
-
-
-def _rank(entry: Entry) -> int:
-    if isinstance(entry, Acl):
-        return 2 if entry.deny else 1
-    return 0 if isinstance(entry, Login) else 3
+    spared = {each for each in found if isinstance(each, Acl) and (each.deny or each.principal == admin)}
+    return sorted(found - spared - needed, key=lambda each: ((Login, Acl, Limit).index(type(each)), each))
 
 
 def steps(ordered: Iterable[Entry]) -> list[Step]:
-    """Return the requests that remove these entries. No request has both allows and denies."""
+    """Return the requests that remove these entries."""
     found: list[Step] = []
     for entry in ordered:
         last = found[-1] if found else None
         if not isinstance(entry, Acl):
             found.append(entry)
-        elif isinstance(last, list) and last[0].deny == entry.deny and len(last) < RULES_PER_REQUEST:
+        elif isinstance(last, list) and len(last) < RULES_PER_REQUEST:
             last.append(entry)
         else:
             found.append([entry])
@@ -142,19 +144,12 @@ def report(
     """Yield the lines that name the leftovers. They are the same whether or not the job goes on to prune."""
     yield "Left over from earlier values:" if left else "Nothing that is recorded needs to be removed."
     yield from (f"  {each}" for each in left)
-    staying = actual - set(left)
-    for each in sorted(map(str, (staying & recorded) - wanted)):
-        yield f"Keeping `{each}`, which the job itself or a rule that was added by hand needs."
-    leaving = {f"User:{each.name}" for each in left if isinstance(each, Login)}
-    allowed = (each.principal for each in staying if isinstance(each, Acl) and not each.deny)
-    for principal in sorted(leaving.intersection(allowed)):
-        yield (
-            f"Other rules allow {principal}, and stay. They apply to a certificate or a later user of that "
-            f"name: see `streamctl acl list {principal}`."
-        )
+    for each in sorted(((actual & recorded) - wanted).difference(left), key=str):
+        if isinstance(each, Acl) and each.deny:
+            yield f"Keeping `{each}`, whose removal may widen access. Use `streamctl acl remove --deny`."
+        else:
+            yield f"Keeping `{each}`, which the job itself or a rule that was added by hand needs."
     yield from _unrecorded(actual - recorded)
-    removed, rules = ([each for each in it if isinstance(each, Acl)] for it in (left, staying | wanted))
-    yield from (f"Warning: {each}." for each in widening_warnings(removed, rules))
 
 
 def _unrecorded(entries: Set[Entry]) -> Iterator[str]:

@@ -50,7 +50,7 @@ class Plan:
 
     `acls` and `quotas` have the form of the values. `settings` are those of the servers, by role.
     `volumes` is the number for each broker. `streamctl` in a coordinator's pod calls the registry as
-    `registry_user`.
+    `registry_user`. `server_pods` is a digest that changes with the values that restart servers.
     """
 
     name: str
@@ -75,6 +75,7 @@ class Plan:
     settings: dict[str, dict[str, str]]
     topics: dict[str, dict[str, Any]]
     confirm_topic_changes: bool
+    server_pods: str
 
     @classmethod
     def parse(cls, text: str) -> Plan:

@@ -1,7 +1,8 @@
 """Makes the cluster match the values: its servers, users, ACLs, quotas, bucket and topics.
 
 Every step can be repeated, and none deletes a topic. A failure stops no other addition, except where that
-would grant more access than the values do, or access that is not recorded. Any failure stops pruning.
+would grant more access than the values do, or access that is not recorded. Users that have left the values go
+first. Other leftovers go only if all users, ACLs and quotas were applied, since one may be their replacement.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import asyncio
 import json
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -44,9 +45,7 @@ async def provision(
         if each.broker_id > plan.brokers and each.replicas
     ]
     pruner = Pruner(plan, environment, namespace)
-    verbs, refusals = await _compare_users(plan, environment, passwords)
-    unclaimed = await pruner.claim({Login(each.name) for each in verbs})
-    failures += refusals + (unclaimed or await _apply_access(plan, verbs, environment, passwords, pruner))
+    failures += await _provision_access(plan, environment, passwords, pruner)
     failures += await _run_all((*_bucket(plan), *_membership(plan, cluster)), environment, pruner)
     # Topics come last: they may need the bucket, and old coordinators restart only once new ones have joined.
     if plan.topics and not await _apply_topics(plan, environment):
@@ -55,8 +54,6 @@ async def provision(
             "--set confirmTopicChanges=true"
         )
     failures += await quorum_faults(plan, environment)
-    if not unclaimed:
-        failures += await pruner.finish(is_all_added=not failures)
     if failures:
         raise JobError("\n".join(["not everything was applied:", *failures]))
     print("Everything is applied.")
@@ -85,6 +82,20 @@ async def _run_all(
         if not await streamctl(command, environment):
             failures.append(f"streamctl {' '.join(command)} failed; its error is above")
     return failures
+
+
+async def _provision_access(
+    plan: Plan, environment: Mapping[str, str], passwords: Path, pruner: Pruner
+) -> list[str]:
+    """Make the users, ACLs and quotas match the values, and return the failures."""
+    verbs, failures = await _compare_users(
+        plan, environment, passwords, await pruner.users_with_own_password()
+    )
+    if unclaimed := await pruner.claim({Login(each.name) for each in verbs}):
+        return failures + unclaimed
+    failures += await pruner.remove_users()
+    failures += await _apply_access(plan, verbs, environment, passwords, pruner)
+    return failures + await pruner.finish(is_all_added=not failures)
 
 
 async def _apply_access(
@@ -166,30 +177,33 @@ async def _wait_for_brokers(count: int, environment: Mapping[str, str]) -> Descr
 
 
 async def _compare_users(
-    plan: Plan, environment: Mapping[str, str], passwords: Path
+    plan: Plan, environment: Mapping[str, str], passwords: Path, own: Collection[str]
 ) -> tuple[dict[User, str], list[str]]:
-    """Return the verb of `streamctl user` that each user needs, if any, and failures for the others."""
+    """Return the verb of `streamctl user` that each user needs, if any, and failures for the others.
+
+    The users in `own` still have the password that the release gave them.
+    """
     verbs, failures = {}, []
     for user in plan.all_users:
         try:
             verbs[user] = await _verb_for(
-                user, Password(user.name, file=passwords / user.secret), environment
+                user, Password(user.name, file=passwords / user.secret), environment, is_own=user.name in own
             )
         except (JobError, StreamkeepError, ValueError) as error:
             failures.append(f"user {user.name}: {error}")
     return verbs, failures
 
 
-async def _verb_for(user: User, password: Password, environment: Mapping[str, str]) -> str:
+async def _verb_for(user: User, password: Password, environment: Mapping[str, str], *, is_own: bool) -> str:
     if not await _exists(user, environment):
         return "create"
     if await _is_accepted(password, environment):
         return ""  # Setting the same password again would disconnect the user's clients.
-    if user.update_password:
+    if is_own or user.update_password:
         return "set-password"
     raise JobError(
-        f"its password differs from the one in the secret {user.secret}, and was left unchanged. "
-        "Correct the secret, or set updatePassword: true for this user"
+        f"its password differs from the one in the secret {user.secret}, and was left unchanged because this "
+        "release did not set it. Correct the secret, or set updatePassword: true for this user"
     )
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Set
+from collections.abc import Mapping, Set
+from types import MappingProxyType
 from typing import Any, NamedTuple, get_type_hints
 
 from streamkeep import Acl
@@ -19,10 +20,13 @@ MAX_BYTES = 1 << 20
 
 
 class Record(NamedTuple):
-    """`cluster_id` is empty if nothing has been recorded yet."""
+    """`cluster_id` is empty if nothing has been recorded yet. `passwords` has the id of each user's password
+    as of when it last was the one in its secret. The chart of 0.8.0 recorded none.
+    """
 
     cluster_id: str = ""
     entries: Set[Entry] = frozenset()
+    passwords: Mapping[str, str] = MappingProxyType({})
 
 
 def name_of(plan: Plan) -> str:
@@ -52,12 +56,13 @@ def read(config_map: Resource) -> Record:
         if fields["format"] != FORMAT or not isinstance(fields["cluster"], str):
             raise ValueError("its format is unknown")
         entries = {entry for key, kind in KINDS.items() for entry in _entries(kind, fields[key])}
+        passwords = dict(fields.get("passwords", {}))
     except (KeyError, TypeError, ValueError) as error:
         raise JobError(
             f"the ConfigMap {config_map['metadata']['name']} is damaged, or from a later chart ({error!r}). "
             "Restore it, or delete it to start a new record, and upgrade again"
         ) from None
-    return Record(fields["cluster"], entries)
+    return Record(fields["cluster"], entries, passwords)
 
 
 def _entries(kind: type[Entry], rows: Any) -> list[Entry]:
@@ -75,6 +80,7 @@ def written(config_map: Resource, record: Record) -> Resource:
     for key, kind in KINDS.items():
         rows = sorted(json.dumps(it, separators=(",", ":")) for it in record.entries if isinstance(it, kind))
         parts.append(f'"{key}": [' + ",".join(f"\n{row}" for row in rows) + "]")
+    parts.append(f'"passwords": {json.dumps(dict(record.passwords), sort_keys=True)}')
     text = "{" + ",\n".join(parts) + "}\n"
     if len(text) > MAX_BYTES:
         raise JobError(
