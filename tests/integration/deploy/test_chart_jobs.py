@@ -119,7 +119,7 @@ async def test_topics_wait_for_the_coordinators_new_defaults(environment, runnin
 
 
 async def test_topics_wait_for_a_default_that_the_values_no_longer_set(tmp_path, monkeypatch):
-    monkeypatch.setenv("STREAMKEEP_COORDINATOR_DEFAULT_TIER", "on")
+    monkeypatch.setenv("STREAMKEEP_COORDINATOR_DEFAULT_PARTITIONS", "7")
     async with Cluster(tmp_path, brokers=0) as cluster:
         assert not await has_topic_defaults(plan_of({}), {"STREAMKEEP_BOOTSTRAP": cluster.bootstrap})
 

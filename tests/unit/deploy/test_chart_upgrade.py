@@ -7,7 +7,8 @@ import pytest
 from tests.support.release import RELEASE, unpack
 from tests.unit.deploy.chart import CHART, SWITCHES, plan_of, release
 
-VALUES = SWITCHES["console"] | SWITCHES["registry"]
+VALUES = SWITCHES["console"] | SWITCHES["registry"] | {"prune": True}
+"""Reused values of 0.8.0 would keep `prune` off, so its upgrade step sets it."""
 
 
 def test_the_console_takes_over_no_user():
