@@ -89,6 +89,10 @@ class Dialect:
     def create(self, table: sa.Table) -> None:
         table.create(self._connection)
 
+    def allow_null_key(self, table: Table) -> Table:
+        """Make room for NULL in the key of a table that the sink has created, if the database can."""
+        return table
+
     def dry_run(self, table: Table) -> None:
         """Test that the table is writable by running statements that affect no rows. This raises any error
         that every real write would hit. The caller rolls back.

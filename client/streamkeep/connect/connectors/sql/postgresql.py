@@ -4,6 +4,7 @@ types."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from typing import Any, Literal, NamedTuple, NoReturn, cast
@@ -76,6 +77,12 @@ from pg_index i where indrelid = to_regclass($1) and (indisprimary or (
     indisunique and indisvalid and indpred is null and indexprs is null
     and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
 ))
+"""
+_OWN_KEY = "Created by the SQL sink of Streamkeep, which replaces it at the first NULL key"
+_COMMENTED_KEY = """
+select conname::text from pg_constraint
+where conrelid = to_regclass($1) and contype = 'p'
+and coalesce(obj_description(oid, 'pg_constraint'), '') = $2
 """
 # Unlike to_regclass, this finds a table in a schema that the role may not use.
 _RELATION = """(
@@ -200,6 +207,27 @@ class PostgresDialect(Dialect):
         with_nulls = [names for is_primary, names in indexes if not is_primary]
         candidates = primary or with_nulls
         return tuple(candidates[0] if len(candidates) == 1 else ()), tuple(map(frozenset, with_nulls))
+
+    def create(self, table: sa.Table) -> None:
+        super().create(table)
+        target = self._qualified(table.name)
+        for name in self._texts(_COMMENTED_KEY, target, ""):
+            self._cursor.execute(f"comment on constraint {quote(name)} on {target} is '{_OWN_KEY}'")
+
+    def allow_null_key(self, table: Table) -> Table:
+        target, has_unique_nulls = self._qualified(table.name), self._driver.info.server_version >= 150_000
+        names = self._texts(_COMMENTED_KEY, target, _OWN_KEY)
+        if not (has_unique_nulls and names and set(self._keys(table.name)[0]) == set(table.key)):
+            return table
+        # Without a primary key, a published table takes no updates unless its identity is the whole row.
+        self._cursor.execute(f"alter table {target} drop constraint {quote(names[0])}, replica identity full")
+        nullable = "".join(f"alter {quote(each)} drop not null, " for each in table.key)
+        self._cursor.execute(
+            f"alter table {target} {nullable} add unique nulls not distinct ({quote_all(table.key)})"
+        )
+        altered = self.describe(table.name)
+        assert altered is not None, "this transaction has locked the table"
+        return replace(altered, key=table.key)
 
     def missing_grants(self, name: str, privileges: Sequence[str]) -> list[str]:
         if "CREATE" not in privileges:

@@ -53,7 +53,7 @@ from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
 from streamkeep.connect.errors import rewrite_advice
 from streamkeep.connect.records import are_rows
 from streamkeep.datatypes.batches import full_types
-from streamkeep.datatypes.declarations import ANY, JSON, ColumnType, published_types
+from streamkeep.datatypes.declarations import ANY, JSON, ColumnType, hinted_types, published_types
 from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
@@ -257,7 +257,7 @@ class Writer:
         if table is None:
             return None  # The table does not exist yet, and the records are all tombstones.
         self._begun.add(name)
-        table = self._keyed(table)
+        table = self._with_room_for_null(connection, self._keyed(table), entries)
         self._review(connection, table)
         self._notice_other_key(table, entries, records)
         self._check_quotes(connection, table, in_quotes(table, entries), records)
@@ -272,6 +272,16 @@ class Writer:
         if entries and are_rows([records[entries[0].position]]):
             self._notice_untouched_columns(table, runs)
         return table, runs
+
+    def _with_room_for_null(self, connection: sa.Connection, table: Table, entries: Sequence[Entry]) -> Table:
+        """A primary key is better for replication and most tools, so it stays until a NULL group comes."""
+        if not self._settings.auto_create or table.allows_null_key:
+            return table
+        keys = (each.key for each in entries if each.key and NULL in each.key)
+        if any(NULL in key_fields(key, table.key, self._settings).values() for key in keys):
+            with without_timeout(connection):
+                return self._dialect(connection).allow_null_key(table)
+        return table
 
     def _review(self, connection: sa.Connection, table: Table) -> None:
         def was_written() -> bool:
@@ -384,16 +394,19 @@ class Writer:
         database, has_schemas = self._engine.name, self._settings.schema_registry is not None
         is_wanted = (has_schemas or are_rows(records)) and database in ("postgresql", "sqlite")
         is_wanted |= database == "postgresql" and self._settings.types == "full"
-        if not is_wanted or (table and all(map(table.column_of, fields))):
+        if table and all(map(table.column_of, fields)):
             return {}
         own = [records[entry.position] for entry in entries]
+        hinted = _hinted_decimals(entries, own) if database == "postgresql" else {}
+        if not is_wanted:
+            return hinted
         types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
         _warn_of_guesses(table, entries, own)
         chosen = {field: _full_type(each, database) for field, each in types.items()}
         if are_rows(records):
             key = self._key(name, table.key if table else ())
             chosen |= dict.fromkeys(_amounts(types, entries).difference(key), sa.Numeric())
-        return {field: each for field, each in chosen.items() if each is not None}
+        return {**hinted, **{field: each for field, each in chosen.items() if each is not None}}
 
     def _extend(
         self,
@@ -420,10 +433,8 @@ class Writer:
         if rows:
             columns = _new_columns(connection, Table(name, {}, ()), rows, types)
             dialect.adapt_new_columns(name, columns, key)
-            has_null = any(NULL in key_fields(entry.key, key, settings).values() for entry in entries)
             with without_timeout(connection):
-                constraint = _key_constraint(connection.dialect, key, has_null=has_null)
-                dialect.create(_new_table(settings.schema, name, key, columns, constraint))
+                dialect.create(_new_table(settings.schema, name, key, columns))
         return bool(rows)
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
@@ -494,6 +505,19 @@ def _amounts(types: Mapping[str, ColumnType], entries: Sequence[Entry]) -> set[s
     return only_zeros | {field for field, each in types.items() if each.kind == "decimal"}
 
 
+def _hinted_decimals(entries: Sequence[Entry], records: Sequence[Record]) -> NewTypes:
+    """Return the fields whose strings are all decimals, by the hints of Streams' `to`."""
+    decimals, others = set[str](), set[str]()
+    for entry, record in zip(entries, records, strict=True):
+        hints = hinted_types(record.headers)
+        for field, value in (entry.fields or {}).items():
+            if field in hints and hints[field].kind == "decimal":
+                decimals.add(field)
+            elif value != NULL and value[0] not in b"-0123456789":
+                others.add(field)
+    return dict.fromkeys(decimals - others, sa.Numeric())
+
+
 def _warn_of_guesses(table: Table | None, entries: Sequence[Entry], records: Sequence[Record]) -> None:
     """Warn of new columns that take their type from scalars, although their fields may hold any value."""
     guessed = {
@@ -517,23 +541,10 @@ def _require(statements: Sequence[str]) -> None:
         raise Unavailable("\n  ".join([lead, *dict.fromkeys(statements)]))
 
 
-def _key_constraint(database: sa.Dialect, key: Sequence[str], *, has_null: bool) -> sa.Constraint:
-    """A primary key is better for replication and most tools, but has no room for a NULL group."""
-    if has_null and database.name == "postgresql" and (database.server_version_info or ()) >= (15,):
-        return sa.UniqueConstraint(*key, postgresql_nulls_not_distinct=True)
-    return sa.PrimaryKeyConstraint(*key)
-
-
-def _new_table(
-    schema: str | None,
-    name: str,
-    key: Sequence[str],
-    columns: list[sa.Column[Any]],
-    constraint: sa.Constraint,
-) -> sa.Table:
+def _new_table(schema: str | None, name: str, key: Sequence[str], columns: list[sa.Column[Any]]) -> sa.Table:
     if not columns or not set(key) <= {column.name for column in columns}:
         raise Rejected(f"cannot create the table {name} from a record without {', '.join(key) or 'fields'}")
-    return sa.Table(name, sa.MetaData(schema), *columns, constraint)
+    return sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key))
 
 
 def _add_columns(
