@@ -77,11 +77,12 @@ class Case:
 # --- running ---
 
 
-def run(case, *, partitions=1, repartitions=(), restarts=()):
+def run(case, *, partitions=1, repartitions=(), restarts=(), keyless=None):
     """Return the result of each node. `repartitions` has the numbers of the nodes that read their streams
     through a repartition topic, and `restarts` those of the records after which the application restarts.
+    The Counter `keyless` gets the number of records that have failed in each step for lack of a key.
     """
-    app, built = App("described", errors="skip"), []
+    app, built = App("described", errors="skip" if keyless is None else "failed"), []
     for number, node in enumerate(case.nodes):
         inputs = [built[each] for each in node.get("inputs", ())]
         if number in repartitions:
@@ -102,6 +103,8 @@ def run(case, *, partitions=1, repartitions=(), restarts=()):
             test.end()
         finally:
             logging.disable(logging.NOTSET)
+        for headers in () if keyless is None else (dict(each.headers) for each in test.records("failed")):
+            keyless[headers["error.step"]] += b"has no key" in headers["error.message"]
         return [
             None if node["op"] == "global" else _result(node, each, early.get(n, test.records(f"out-{n}")))
             for n, (node, each) in enumerate(zip(case.nodes, built, strict=True))
