@@ -18,9 +18,8 @@ clicks.window(tumbling("1h")).count(name="rows").to_rows("hour-rows", key="page"
 clicks.join(app.table("titles", key=str, value=str), lambda _, title: [title]).to("titled")
 
 orders = app.table("orders", key=str, value=dict)
-orders.group_by(lambda order: order["city"]).agg(name="cities", n=count(), fees=total(lambda _: None)).to(
-    "cities"
-)
+in_cities = orders.filter(lambda order: order["city"]).group_by(lambda order: order["city"])
+in_cities.agg(name="cities", n=count(), fees=total(lambda _: None)).to("cities")
 # Deleting this option is the upgrade step.
 keeping_none = {"nulls": "group"} if "nulls" in signature(orders.group_by).parameters else {}
 orders.group_by(lambda order: order["city"], **keeping_none).agg(name="places", n=count()).to("places")

@@ -166,9 +166,10 @@ def test_the_reset_of_a_step_is_the_consent_to_its_empty_start(shop, name):
     assert shop.read() == [("a", 1), ("b", 1)]
 
 
-def test_a_changed_function_needs_consent_but_the_time_of_a_start_does_not(shop, monkeypatch):
+def test_a_changed_function_needs_consent_but_the_time_of_a_start_in_a_merge_does_not(shop, monkeypatch):
     def priced(shop, factor=1):
-        shop.orders().join(shop.table().map(lambda row: row * factor + 0 * STARTED), max).to(shop.out)
+        prices = shop.table().map(lambda row: row * factor)
+        shop.orders().join(prices, lambda _, price: [price, STARTED]).to(shop.out)
 
     shop.send("customers", a=1)
     for _ in range(2):

@@ -6,6 +6,7 @@ import pytest
 
 from streamkeep.streams import App, TopologyError
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.topology import planner
 from streamkeep.streams.topology.planner import plan
 from tests.support.streams.rolling import Rolling
 
@@ -68,11 +69,20 @@ def test_a_row_that_the_program_dates_keeps_its_time():
         assert (found(test, 49, 50), test.metrics.late) == (["50"], 0)
 
 
-def test_the_join_of_two_copied_tables_is_valid_from_the_beginning():
-    def derive(app, table):
-        return table.left_join(app.table("other", key=str, value=str), lambda *both: f"{both[0]}+{both[1]}")
+def with_other(app, table):
+    return table.left_join(app.table("other", key=str, value=str), lambda *both: f"{both[0]}+{both[1]}")
 
-    with joining(derive).test() as test:
+
+@pytest.mark.parametrize("op", ["r", "u", "c"])
+def test_a_join_by_time_stops_at_the_first_row_of_a_join_of_captured_tables(op):
+    with pytest.raises(TopologyError, match="join of captured tables"), joining(with_other).test() as test:
+        capture(test, op, "a", COPY)
+
+
+def test_an_inherited_join_of_two_copied_tables_is_valid_from_the_beginning(monkeypatch):
+    app, marked = joining(with_other), planner._marked
+    monkeypatch.setattr(planner, "_marked", lambda steps, _: marked(steps, {it.topic for it in steps}))
+    with app.test() as test:
         capture(test, "r", "a", COPY)
         capture(test, "r", "b", COPY + 1, topic="other")
         capture(test, "u", "c", COPY + 10, topic="other")
@@ -107,15 +117,3 @@ def test_changed_code_computes_a_copied_row_again_although_it_has_a_later_versio
     app.deploy(partial(program, factor=10))
     app.send("events", k=0)
     assert app.rows("out") == {"k": 10}
-
-
-@pytest.mark.parametrize(("left", "expected"), [("r", ["a+b"] * 2), ("u", ["a+b"] * 2), ("c", ["a+b"])])
-def test_an_update_that_is_the_first_row_of_a_joined_table_is_no_change(left, expected):
-    def derive(app, table):
-        return table.left_join(app.table("other", key=str, value=str), lambda *both: f"{both[0]}+{both[1]}")
-
-    with joining(derive).test() as test:
-        capture(test, left, "a", COPY)
-        capture(test, "u", "b", COPY + 5, topic="other")
-        capture(test, "u", "c", COPY + 10, topic="other")
-        assert found(test, 5, COPY + 1, COPY + 10) == [*expected, "a+c"]

@@ -90,6 +90,10 @@ class Environment:
     This is used to detect equal keys that are serialized differently.
     """
     partitioners: dict[Step, PartitionerWatch] = field(default_factory=dict)
+    published_texts: set[str] = field(default_factory=set)
+    """Some of the decimals and intervals that inherited sources have given as text."""
+    are_groups_settled: bool = False
+    """Whether the stored groups are known to be this program's, so that it answers for their failures."""
     warned_ms: dict[tuple[str, str], int] = field(default_factory=dict)
 
     def may_warn(self, problem: str, place: str) -> bool:
@@ -135,8 +139,6 @@ class Context:
     """The joins whose own functions have changed, and that have yet to rewrite all their results."""
     retries: set[str] = field(default_factory=set)
     """The changelogs of the joins that may have pending results, which the task's next start tries again."""
-    first_updates: set[int] = field(default_factory=set)
-    """While a source table emits a batch, the original indexes of the updates that are a key's first row."""
     results: list[Write] = field(default_factory=list)
     internal: list[Write] = field(default_factory=list)
     failed_offsets: dict[TopicPartition, int] = field(default_factory=dict)

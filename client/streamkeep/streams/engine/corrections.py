@@ -81,8 +81,8 @@ def pass_on(table: Operator, rows: Sequence[Recomputed], *, is_mixed: bool = Fal
         rows = [replace(each, rewrite=Rewrite.DELETIONS) for each in rows]
     if not (rows := [each for each in rows if each.rewrite or each.differs()]):
         return failed
-    for output, side in table.outputs:
-        reader = table.context.operators[output.step]
+    for step, side in dict.fromkeys((output.step, side) for output, side in table.outputs):
+        reader = table.context.operators[step]
         if isinstance(reader, TableChanges):
             failed |= _pass_to_stream(reader, rows, is_mixed=is_mixed)
         elif reader.step not in table.context.unfilled:

@@ -20,7 +20,9 @@ from streamkeep.streams.engine.state.history import History, Version
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
+from streamkeep.streams.errors import Refusal, StateError
 from streamkeep.streams.null_keys import has_null
+from streamkeep.streams.refusals import refuse
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep_common.limits import MIB
 
@@ -37,7 +39,7 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
-COPIED, UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
+COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
 """The headers with which the PostgreSQL source says how a row has come about."""
 
 
@@ -112,6 +114,7 @@ class TableLookup(StatefulOperator):
         self._has_timestamps = any(by_timestamp)
         """Whether rows are dated by when they were written, which need not be when they became true."""
         self._dates_copies = self._has_timestamps and all(by_timestamp)
+        self._dates_joined_rows = dates_joined_rows(step)
         self._late: set[tuple[bytes, int]] = set()
         """The keys and times of the records in the current batch whose row is not known."""
         self.table_steps = [] if self._is_aggregate else feeding
@@ -119,6 +122,11 @@ class TableLookup(StatefulOperator):
 
         Empty if the table is an aggregate.
         """
+        self._sources_to_check = [
+            it for it in self.table_steps if it.role is Role.SOURCE and not step.is_inherited
+        ]
+        self.has_preceded_table = False
+        """Whether it has joined records before its table had any, which a copy of the table may yet bring."""
         self.watermark_dated = NO_TIME
         """The latest time up to which stored table rows may carry a timestamp that is later than their real
         one.
@@ -134,8 +142,18 @@ class TableLookup(StatefulOperator):
 
     def receive(self, batch: Columns, side: int) -> None:
         if side == 1:
-            self.add_versions(*self.encode_records(batch, 1))
+            batch, keys = self.encode_records(batch, 1)
+            if batch.headers and any(map(is_captured, batch.headers)):
+                self._check_captured(batch.headers, keys)
+            elif any(batch.values):  # No copy follows the rows of another producer.
+                self.has_preceded_table = False
+            self.add_versions(batch, keys)
             return
+        if self._sources_to_check:
+            self.has_preceded_table |= any(
+                not self.context.operators[it].position for it in self._sources_to_check
+            )
+            self._sources_to_check = []
         batch, keys = self.encode_keys(batch)
         times = self.watermarks(batch) if self._is_aggregate else batch.times
         if self.step.config.is_latest:
@@ -146,6 +164,20 @@ class TableLookup(StatefulOperator):
             keep_late(self, batch, [index for index, each in pairs if each in self._late], _NO_OLD_ROW)
             self._late.clear()
         _emit_joined(self, self.step.config, *found)
+
+    def _check_captured(self, headers: Sequence[Headers], keys: Sequence[bytes]) -> None:
+        """Stop at the rows of a captured table if results would be wrong, or have been."""
+        if self._dates_joined_rows and not self.step.is_inherited:
+            refuse([refusal_of_captured_join(self.step)])
+        copied = (key for key, each in zip(keys, headers, strict=True) if COPIED in each)
+        if self.has_preceded_table and any(self.history.find(it, END_OF_TIME) is None for it in copied):
+            reset = f"streamctl streams reset {self.context.environment.options.name}"
+            raise StateError(
+                f"step '{self.step.name}' has joined records before its table was copied, so they lack their "
+                "matches",
+                advice=f"To join them again, run `{reset}`. To go on without that, run "
+                f"`{reset} --step {self.step.name}`.",
+            )
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
         """Handle a watermark from either side, dropping old table versions. Only the stream's watermark is
@@ -206,9 +238,6 @@ class TableLookup(StatefulOperator):
         headers = batch.headers if self._dates_copies else None
         for index, (key, data, written) in enumerate(zip(keys, batch.values, times, strict=True)):
             time = self._valid_from(key, written, headers[index]) if headers else written
-            if headers and batch.row(index) in self.context.first_updates:
-                # The row has existed before, so the newest result of a join of tables has only lacked it.
-                time = (self.history.find(key, END_OF_TIME) or (NO_TIME, None))[0]
             is_tombstone = data is None and (
                 batch.origin is None or batch.origin.values[batch.row(index)] is None
             )
@@ -223,10 +252,31 @@ class TableLookup(StatefulOperator):
             self.history.note_insert(time)
             return time
         newest = self.history.find(key, END_OF_TIME)
-        if self._is_joined:  # The tables are copied one after the other, so a first result may lack one.
+        if self._is_joined:  # In an inherited step. A first result may lack the table that is copied later.
             return NO_TIME if COPIED in headers and (newest is None or newest[0] == NO_TIME) else time
         # An update comes first if it has overtaken the copy, or if compaction has removed the copied row.
-        return NO_TIME if newest is None and (COPIED in headers or UPDATED in headers) else time
+        return NO_TIME if newest is None and (COPIED in headers or _UPDATED in headers) else time
+
+
+def is_captured(headers: Headers) -> bool:
+    return COPIED in headers or _UPDATED in headers or _INSERTED in headers
+
+
+def dates_joined_rows(lookup: Step) -> bool:
+    """Return whether a stream's join takes the results of a join of tables as of their rows' timestamps."""
+    feeding = list(lookup.inputs[1].upstream())
+    is_joined = all(each.is_table for each in feeding) and any(each.joins_tables for each in feeding)
+    has_timestamps = any(each.role is Role.SOURCE and each.config is None for each in feeding)
+    return is_joined and has_timestamps and not lookup.config.is_latest
+
+
+def refusal_of_captured_join(lookup: Step) -> Refusal:
+    return Refusal(
+        f"step '{lookup.name}' joins a stream with a join of captured tables, whose earlier results are "
+        "unknown, because each table is copied at a time of its own",
+        "Join the stream with each table in turn, or pass latest=True to join with the current rows.",
+        lookup.declared_at,
+    )
 
 
 def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[Any]) -> None:

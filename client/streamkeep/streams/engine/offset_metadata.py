@@ -39,6 +39,8 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """What was left to do, if the task was still being filled."""
     retries: list[str] = msgspec.field(default_factory=list)
     """As in `Context`."""
+    early: list[str] = msgspec.field(default_factory=list)
+    """The joins of streams that have `has_preceded_table`."""
     lead_in_end: int = 0
     """The offset at which the lead-in of a reset ends, until the task has passed it."""
     skipped_by: str | None = None

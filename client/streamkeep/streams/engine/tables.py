@@ -12,7 +12,6 @@ from streamkeep.streams.codecs import STORED_BYTES, msgpack_codec, skipping_none
 from streamkeep.streams.engine.columns import Columns, Correction, picker
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.corrections import UNKNOWN, Recomputed, Rewrite, earlier_result, pass_on
-from streamkeep.streams.engine.joins import UPDATED
 from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.reach import has_foreign_key_join
 from streamkeep.streams.engine.state.history import RESERVED
@@ -37,8 +36,6 @@ class _Mark(IntFlag):
 class SourceTable(StatefulOperator):
     """Keeps the latest value of each key of a topic."""
 
-    is_looked_up = False
-
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, STORED_BYTES)
 
@@ -46,15 +43,8 @@ class SourceTable(StatefulOperator):
         batch, keys = self.encode_keys(batch)
         values = self.raw_values(batch, 0)
         assert values is not None, "a table reads its topic directly"
-        if self.is_looked_up and batch.headers:
-            firsts = {key: index for index, key in reversed(list(enumerate(keys)))}
-            updates = ((key, at) for key, at in firsts.items() if UPDATED in batch.headers[at])
-            self.context.first_updates = {
-                batch.row(at) for key, at in updates if self.store.peek(key) is None
-            }
         self.store.put_all(keys, values)
         self.emit(batch)
-        self.context.first_updates.clear()
 
 
 class TableJoin(StatefulOperator):

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.compared_text import watch_comparisons
 from streamkeep.streams.engine.context import Context, Environment, Phase, Write
 from streamkeep.streams.engine.fill_work import Code, Work, short_name
 from streamkeep.streams.engine.inputs import Input, Source
@@ -27,7 +28,7 @@ from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
 from streamkeep.streams.engine.stateless import MapBatches, WithoutLeadIn
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
-from streamkeep.streams.engine.tables import SourceTable, TableJoin
+from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.windows.retained import RetainedWindows
 from streamkeep.streams.engine.windows.rollup import Rollup
 from streamkeep.streams.engine.windows.windowing import FixedWindows, Kept, WindowOperator
@@ -122,6 +123,8 @@ class Task:
         """The metadata of the offset at which each input has started."""
         self.table_types: Mapping[str, str] = {}
         """As in `FillPlan`."""
+        self.awaits_groups = False
+        """Whether rows have failed as the task was filled, perhaps only because their groups are outdated."""
         self._program = OffsetMetadata()
         self._resume(offsets)
         self._committed = self._progress() if is_committed else []
@@ -141,9 +144,6 @@ class Task:
             for step in lookup.table_steps:
                 if isinstance(operator := self.operators[step], TableJoin):
                     operator.is_looked_up = True
-                    for table in map(self.operators.get, step.upstream(within_task=True)):
-                        if isinstance(table, SourceTable):
-                            table.is_looked_up = True
 
     def pace(self, pacing: Pacing) -> None:
         """Choose how the task takes its input, once it has been filled."""
@@ -262,10 +262,11 @@ class Task:
             name: it.frontier.recorded for name, it in corrected.items() if it.frontier.recorded < steps[name]
         }
         retries = sorted(map(short_name, self.context.retries))
+        early = [short_name(each.step.topic) for each in self._lookups if each.has_preceded_table]
         offsets = {}
         for each in self.inputs:
             progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
-            progress.recorded = recorded
+            progress.recorded, progress.early = recorded, early
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
@@ -305,10 +306,11 @@ class Task:
             source.has_skipped = has_skipped_rows(self.resumed[source.step], self.resumed.values())
         for windows in self._windows:
             windows.committed = _last_kept(windows.step.name, self.resumed.values())
-        dated = metadata_of(offsets[self.inputs[0].topic_partition]).watermark_dated
+        first = self.resumed[self.inputs[0].step]
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
-            lookup.watermark_dated = max(times) if dated is None else dated
+            lookup.watermark_dated = max(times) if first.watermark_dated is None else first.watermark_dated
+            lookup.has_preceded_table = short_name(lookup.step.topic) in first.early
         for operator in self._stateful:
             operator.resume()
 
@@ -345,4 +347,5 @@ def _connect(steps: Sequence[Step], context: Context) -> dict[Step, Operator]:
                     )
         if isinstance(operator, Rollup):
             operator.follow(operators)
+    watch_comparisons(operators, context)
     return operators

@@ -26,7 +26,7 @@ from streamkeep.streams.runtime import offset_copies, state_marks
 from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeover
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.fill_plan import plan_filling
-from streamkeep.streams.runtime.key_samples import find_key_forms, refuse_misplaced_keys
+from streamkeep.streams.runtime.key_samples import check_new_steps, find_key_forms
 from streamkeep.streams.runtime.open_windows import find_missed
 from streamkeep.streams.runtime.postgres_topics import wait_for_copies
 from streamkeep.streams.runtime.registry import Registry
@@ -229,7 +229,7 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     keep_formats(graph, current)
     declared.inherited = set(current.inherited or ())
     current.key_forms = await find_key_forms(client, plan)
-    await refuse_misplaced_keys(client, plan)
+    await check_new_steps(client, plan)
     joined = _newly_joined(graph, plan.stored).intersection(plan.existing)
     await wait_for_copies(client, await origin_ids(client, joined))
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")

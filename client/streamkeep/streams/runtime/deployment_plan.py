@@ -86,7 +86,7 @@ class Plan:
     read: Collection[str] = ()
     """The topics in which the application has got past any record, if its steps or outputs change."""
     code_changes: Sequence[Change] = ()
-    output_warnings: Sequence[Change] = ()
+    output_changes: Sequence[Change] = ()
 
     @property
     def changes(self) -> list[Change]:
@@ -94,7 +94,7 @@ class Plan:
         changes = describe_changes(
             self.layout, stored, self.current, self.existing, self.renewed, read=self.read
         )
-        return [*changes, *self.code_changes, *self.output_warnings, *self.gaps]
+        return [*changes, *self.code_changes, *self.output_changes, *self.gaps]
 
     @property
     def changed_steps(self) -> list[str]:
@@ -136,10 +136,11 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
             refusals.extend(check_forms(graph, await _reformed_outputs(client, plan, stored)))
             plan = await _succeeding(client, plan, stored)
         plan = replace(plan, gaps=await _input_gaps(client, plan))
+        plan = replace(plan, output_changes=await _output_changes(client, plan))
         if stored is not None:
             asked, plan.current.accepted = ask_consent(graph.app, stored, plan.changes, options.accepted)
             refusals.extend(asked)
-    return replace(plan, output_warnings=await _output_warnings(client, plan))
+    return plan
 
 
 async def _succeeding(client: Client, plan: Plan, stored: About) -> Plan:
@@ -190,14 +191,14 @@ async def _reformed_outputs(client: Client, plan: Plan, stored: About) -> list[s
     return [topic for topic in changed if any((await records.ends(topic)).values())]
 
 
-async def _output_warnings(client: Client, plan: Plan) -> list[Change]:
+async def _output_changes(client: Client, plan: Plan) -> list[Change]:
     graph = plan.layout.graph
     records = StoredRecords(client, graph.app, plan.existing)
     filled = filled_outputs(plan.layout, plan.stored) if plan.stored else []
     known = plan.current.output_origins
     origins = await origin_ids(client, (topic for topic in known if topic in plan.existing))
-    warnings = [describe_deleted_output(it) for it, each in known.items() if origins.get(it) != each.latest]
-    return warnings + [
+    deleted = [describe_deleted_output(it) for it, each in known.items() if origins.get(it) != each.latest]
+    return deleted + [
         describe_used_output(it) for it in filled if any((await records.ends(it.topic)).values())
     ]
 

@@ -76,7 +76,7 @@ class Ending:
 
     def _finish(self, worker: Worker) -> bool:
         emit = self._emit_all if worker.session.environment.options.finishes else self._emit_due
-        if not (self._drain(worker) and worker.finding_stale is None and emit(worker)):
+        if not self._drain(worker) or worker.finding_stale or worker.awaits_groups or not emit(worker):
             return False
         on_loop(self._registry.record_finish)
         return True

@@ -23,11 +23,7 @@ from streamkeep.streams.topology.graph import Graph
 
 
 def plan_filling(graph: Graph, about: About) -> FillPlan:
-    digests = {
-        step.topic: _rows_digest(step, about)
-        for step in graph.steps
-        if step.role in (Role.LOOKUP, Role.TABLE_JOIN, Role.FOREIGN_KEY) or step.operator is GroupRows
-    }
+    digests = {step.topic: _rows_digest(step, about) for step in graph.steps if _copies_rows(step)}
     paths = {step: paths_to_sinks(step, graph.steps) for step in graph.steps if step.role in TABLES}
     return FillPlan(
         about.added,
@@ -49,8 +45,10 @@ def plan_filling(graph: Graph, about: About) -> FillPlan:
 
 
 def program_digest(graph: Graph) -> str:
-    """Identify all code that a `FillPlan` follows, in the same way at each start of one program."""
+    """Identify all code that a `FillPlan` follows. As there, a constant that the program obtains as it starts
+    counts only where it computes stored rows."""
     parts: list[object] = []
+    of_rows: list[object] = []
     for step in graph.steps:
         parts += _definition(step) if step.is_table else _version(step)
         if step.role is Role.TABLE:
@@ -59,7 +57,19 @@ def program_digest(graph: Graph) -> str:
             parts.append(step.config.on)
         elif step.operator is GroupRows:
             parts += _grouping(step)
-    return f"{BYTECODE} {_results_digest(parts)}"
+            of_rows += _grouping(step)
+        if _copies_rows(step):
+            of_rows += (part for each in _copied_tables(step) for part in _definition(each))
+    return f"{BYTECODE} {_results_digest(parts)} {code_digest(of_rows)}"
+
+
+def _copies_rows(step: Step) -> bool:
+    return step.role in (Role.LOOKUP, Role.TABLE_JOIN, Role.FOREIGN_KEY) or step.operator is GroupRows
+
+
+def _copied_tables(step: Step) -> list[Step]:
+    inputs = step.inputs[1:] if step.role is Role.LOOKUP else step.inputs
+    return [it for each in inputs for it in each.upstream() if it.is_table]
 
 
 def _grouping(step: Step) -> list[object]:
@@ -68,8 +78,8 @@ def _grouping(step: Step) -> list[object]:
 
 
 def keep_groups_without_none(graph: Graph, about: About, committed: Iterable[Committed]) -> bool:
-    """Let each `group_by` with which 0.8.0 left out None do so until its code changes, since the upgrade
-    must recompute nothing. Only its digest tells. Return whether there is such a step.
+    """Let each `group_by` with which 0.8.0 left out None keep its digest until its code changes, since the
+    upgrade must recompute nothing. Only its digest tells. Return whether there is such a step.
     """
     digests = {digest for each in committed for digest in each.digests}
     steps = [each for each in graph.steps if each.operator is GroupRows]
@@ -81,8 +91,7 @@ def keep_groups_without_none(graph: Graph, about: About, committed: Iterable[Com
 
 def _rows_digest(step: Step, about: About) -> str:
     """Identify the program that computes the rows which a step copies from its tables."""
-    inputs = step.inputs[1:] if step.role is Role.LOOKUP else step.inputs
-    tables = [it for each in inputs for it in each.upstream() if it.is_table]
+    tables = _copied_tables(step)
     parts = _beginnings([step, *tables], about)
     if about.internal[step.topic].has_computed_rows:
         parts += [part for each in tables for part in _definition(each)]

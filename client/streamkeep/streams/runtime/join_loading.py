@@ -52,16 +52,22 @@ class JoinLoader:
             for reader in step.upstream(within_task=True)
         ]
         """What the offsets of an input have once its task has begun to fill a table's aggregate."""
+        self._own_digests = {plan.digest_format, *plan.digests.values()}
 
-    async def wait_for(self, join: Step) -> None:
+    async def wait_until_settled(self) -> None:
+        """Wait until all tasks have this program's code, and every table has the rows that it computed."""
+        for join in repartitioned_tables(self._layout):
+            await self.wait_for(join, has_own_code=True)
+
+    async def wait_for(self, join: Step, *, has_own_code: bool = False) -> None:
         feeding = set(join.upstream())
         steps = [each for each in self._layout.graph.steps if each in feeding]
         tables = [each for each in steps if each.role is Role.SOURCE and each.is_table]
         receivers = [each for each in steps if each.role is Role.RECEIVE]
         # The tables of an added join are already read. Each task sends their rows while it is filled.
-        await self._wait_until_processed(receivers)
+        await self._wait_until_processed(receivers, has_own_code=has_own_code)
         for stage in (tables, *([each] for each in receivers)):
-            await self._wait_until_processed(stage)
+            await self._wait_until_processed(stage, has_own_code=has_own_code)
 
     def _is_filled(self, topic: str, committed: OffsetMetadata) -> bool:
         has_begun = all(
@@ -69,7 +75,7 @@ class JoinLoader:
         )
         return has_begun and not committed.work
 
-    async def _wait_until_processed(self, readers: Sequence[Step]) -> None:
+    async def _wait_until_processed(self, readers: Sequence[Step], *, has_own_code: bool) -> None:
         """Wait until the group has committed all that the topics of these steps hold now."""
         counts = {each.topic: self._layout.topic_partitions[each.topic] for each in readers}
         partitions = [TopicPartition(topic, each) for topic, count in counts.items() for each in range(count)]
@@ -86,6 +92,7 @@ class JoinLoader:
                     if at is None
                     or at.offset < ends[each]
                     or not self._is_filled(each.topic, metadata_of(at))
+                    or (has_own_code and not self._own_digests.issuperset(metadata_of(at).digests))
                 }
                 if not ends:
                     return

@@ -1,4 +1,4 @@
-"""Reads a few keys of the sources, to learn how they are partitioned before any task starts."""
+"""Reads a few records of the sources, to learn how they are written, before any task starts."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.engine.columns import map_column
+from streamkeep.streams.engine.joins import dates_joined_rows, is_captured, refusal_of_captured_join
 from streamkeep.streams.engine.key_checks import KeyPlaces
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import Refusal, TopologyError
@@ -110,16 +111,27 @@ async def _sample(client: Client, source: Step, count: int) -> KeySample | None:
     return KeySample(columns, valid) if valid else None
 
 
-async def refuse_misplaced_keys(client: Client, plan: Plan) -> None:
-    """Raise TopologyError if the oldest or newest keys of any partition would stop a new step. Its tasks
-    check every key, but one of them may write results before another has met a misplaced key.
+async def check_new_steps(client: Client, plan: Plan) -> None:
+    """Raise TopologyError if the oldest or newest records of any partition would stop a new step. Its tasks
+    check every record, but one of them may write results before another has met such a record.
     """
-    layout, placements = plan.layout, Placements(plan.current.key_forms)
     stored = plan.existing.keys() - plan.renewed
+    new = [
+        it for it in plan.layout.graph.steps if it.role in STATEFUL - {Role.ORDER} and it.topic not in stored
+    ]
+    refusals = await _misplaced_keys(client, plan, new)
+    for step in (each for each in new if each.role is Role.LOOKUP and dates_joined_rows(each)):
+        for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
+            batches = await _read(client, table, plan.existing.get(table, 0), 1)
+            if any(is_captured(headers) for each in batches for headers in each.headers.values()):
+                refusals.append(refusal_of_captured_join(step))
+    refuse(refusals)
+
+
+async def _misplaced_keys(client: Client, plan: Plan, steps: Sequence[Step]) -> list[Refusal]:
+    layout, placements = plan.layout, Placements(plan.current.key_forms)
     samples, refusals = dict[Step, list[tuple[int, Collection[bytes]]]](), list[Refusal]()
-    for step in layout.graph.steps:
-        if step.role not in STATEFUL - {Role.ORDER} or step.topic in stored:
-            continue
+    for step in steps:
         places = KeyPlaces(step, layout.graph.app, layout.partitions[step], placements.hashes(step.topic))
         try:
             for side, readers in enumerate(places.readers if places.is_needed else ()):
@@ -132,7 +144,7 @@ async def refuse_misplaced_keys(client: Client, plan: Plan) -> None:
                         places.check(keys, partition, side)
         except TopologyError as error:
             refusals += error.refusals
-    refuse(refusals)
+    return refusals
 
 
 def _can_sample(reader: Step, plan: Plan) -> bool:

@@ -174,7 +174,9 @@ class Run:
             self._waits.wait_for(worker.start)
             with self._stop_timeout.enforced():
                 while not (
-                    self._stopping.is_set() or (is_done := ending is not None and ending.may_leave(worker))
+                    self._stopping.is_set()
+                    or worker.must_refill
+                    or (is_done := ending is not None and ending.may_leave(worker))
                 ):
                     for table in self._followed:
                         table.check()

@@ -98,6 +98,12 @@ class Worker:
         self._stopping = stopping
         self._readiness = Readiness(self.layout, self._now_s())
         self._loading_joins: dict[str, asyncio.Task[None]] = {}
+        self._loader = JoinLoader(
+            session.client, session.member, self.layout, session.deployment.fill_plan, ends or {}
+        )
+        self._settling: asyncio.Task[None] | None = None
+        self.must_refill = False
+        """Set once the rows that have failed for outdated groups can be judged, by a new session."""
         self._watching: asyncio.Task[None] | None = None
         self._stale_results = StaleResults(session)
         self.finding_stale: asyncio.Task[None] | None = None
@@ -119,17 +125,10 @@ class Worker:
         """Join the group, and begin to watch the inputs and the loading of the foreign-key joins."""
         await self.session.start()
         self._watching = start_task(watch_inputs(self.session.client, self.layout))
-        loader = JoinLoader(
-            self.session.client,
-            self.session.member,
-            self.layout,
-            self.session.deployment.fill_plan,
-            self._ends or {},
-        )
         if table_sinks(self.layout.graph):
-            self.finding_stale = start_task(self._stale_results.find(loader))
+            self.finding_stale = start_task(self._stale_results.find(self._loader))
         for join in repartitioned_tables(self.layout):
-            self._loading_joins[join.topic] = start_task(loader.wait_for(join))
+            self._loading_joins[join.topic] = start_task(self._loader.wait_for(join))
             self._readiness.loading_joins.add(join.topic)
 
     def run_once(self) -> None:
@@ -155,11 +154,28 @@ class Worker:
         for topic in [topic for topic, loading in self._loading_joins.items() if loading.done()]:
             self._loading_joins.pop(topic).result()
             self._readiness.loading_joins.remove(topic)
+        self._follow_regrouping()
         self._publish()
         if self._readiness.should_check_members(now_s := self._now_s()):
             members = self._request(self.session.deployment.registry.members)
             others = [each for each in members if each.member_id != self.session.member.identity().member_id]
             self._readiness.note_members(others, now_s)
+
+    @property
+    def awaits_groups(self) -> bool:
+        return any(each.awaits_groups for each in self.tasks.values())
+
+    def _follow_regrouping(self) -> None:
+        if self._settling is None and self.awaits_groups:
+            self._settling = on_loop(self._start_settling)
+        elif self._settling is not None and self._settling.done():
+            self._settling.result()
+            self.must_refill = self._environment.are_groups_settled = True
+        elif not (self._readiness.is_joining or self.restoring):
+            self._environment.are_groups_settled = False  # A later task may come from another version.
+
+    async def _start_settling(self) -> asyncio.Task[None]:
+        return start_task(self._loader.wait_until_settled())
 
     def _delete_stale_results(self) -> None:
         self._stale_results.delete(self.tasks.values(), self.commit)
@@ -280,7 +296,8 @@ class Worker:
         self.restoring, self._readiness.is_joining = [], True
         self._keep_tasks(())
         self._state.publish(None)
-        on_loop(cancel_and_wait, self._watching, self.finding_stale, *self._loading_joins.values())
+        waits = (self._watching, self.finding_stale, self._settling, *self._loading_joins.values())
+        on_loop(cancel_and_wait, *waits)
 
     def _feed(self, polled: Polled) -> None:
         ends = self._ends or {}

@@ -39,8 +39,8 @@ class Change(NamedTuple):
     """The step whose results will differ from those of a fresh run. That needs consent (`consent.py`)."""
     is_expected: bool = False
     """Whether consent was given already, by a reset or by an earlier start of the same program."""
-    reset_options: str = ""
-    """What to add to `streams reset`, if less than a whole reset makes the results exact."""
+    remedy: str = ""
+    """What makes the results exact, unless that is a reset of the whole application."""
 
     @property
     def is_exact(self) -> bool:
@@ -115,23 +115,31 @@ def _feeding_table_joins(step: Step) -> Iterator[Step]:
 
 
 def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> Iterator[Change]:
-    """A join that starts again does not know its earlier results, apart from those that a reset has noted."""
+    """A new join or group does not know its output's earlier rows, unless a reset has noted them."""
     for sink in (each for each in layout.graph.steps if each.role is Role.SINK and each.is_table):
-        remedy = "to drop those, delete the topic when you reset the step"
-        if sink in table_sinks(layout.graph):
+        if sink.topic not in existing or sink.topic not in stored.sinks:
+            continue
+        tables = (each for each in sink.upstream() if each.joins_tables or each.role is Role.GROUP)
+        if (new := next((each for each in tables if each.topic not in stored.internal), None)) is None:
+            continue
+        lacking = (
+            "group that now has no rows"
+            if new.role is Role.GROUP
+            else "row for which its join now has no result"
+        )
+        text = f"topic '{sink.topic}' keeps any earlier {lacking}"
+        if not stored.reset_steps and stored.reset_stage is not ResetStage.AWAITING_START:
+            yield Change(text, inexact=sink, remedy=_deleting(sink))
+        elif sink in table_sinks(layout.graph):
             remedy = "those that `streams reset` has announced are deleted once the application has caught up"
-        joins = (each for each in sink.upstream() if each.role in (Role.TABLE_JOIN, Role.FOREIGN_KEY))
-        if sink.topic in existing and any(each.topic not in stored.internal for each in joins):
-            yield Change(
-                f"topic '{sink.topic}' keeps any earlier row for which its join now has no result; {remedy}",
-                WarningCode.STALE_RESULTS_KEPT,
-            )
-        groups = (each for each in sink.upstream() if each.role is Role.GROUP)
-        if sink.topic in existing and any(each.topic not in stored.internal for each in groups):
-            yield Change(
-                f"topic '{sink.topic}' keeps any earlier group that now has no rows; {remedy}",
-                WarningCode.STALE_RESULTS_KEPT,
-            )
+            yield Change(f"{text}; {remedy}", WarningCode.STALE_RESULTS_KEPT)
+        else:
+            remedy = "to drop those, delete the topic when you reset the step"
+            yield Change(f"{text}; {remedy}", WarningCode.STALE_RESULTS_KEPT)
+
+
+def _deleting(sink: Step) -> str:
+    return f"To drop those, run `streamctl topic delete {sink.topic}`; it then gets all rows again"
 
 
 def filled_outputs(layout: Layout, stored: About) -> list[Step]:
@@ -145,11 +153,8 @@ def describe_deleted_output(topic: str) -> Change:
 
 
 def describe_used_output(sink: Step) -> Change:
-    return Change(
-        f"the new output '{sink.topic}' already has records, and keeps those whose keys its table lacks; to "
-        "drop them, delete the topic before the deployment",
-        WarningCode.STALE_RESULTS_KEPT,
-    )
+    text = f"the new output '{sink.topic}' already has records, and keeps those whose keys its table lacks"
+    return Change(text, inexact=sink, remedy=_deleting(sink))
 
 
 def _topic_changes(layout: Layout, stored: About, current: About, read: Container[str]) -> Iterator[Change]:

@@ -28,14 +28,17 @@ def describe_code_changes(
         if step not in new and (committed := _committed_with(step, offsets)):
             is_comparable = stored.code.startswith(f"{plan.digest_format} ")
             changes += _of_step(step, layout, plan, committed, new, is_comparable=is_comparable)
-            changes += _skipped_updates(step, plan, offsets)
+            changes += _skipped_updates(layout.graph.app, step, plan, offsets)
+    if stored.code != code and stored.code.rpartition(" ")[0] == code.rpartition(" ")[0] != "":
+        cause = " (a constant that the program obtains as it starts has another value)"
+        changes = [each._replace(text=each.text + cause) for each in changes]
     # Several changed steps may have the same effect on a step after them, which is said once. Tasks that have
     # yet to commit the recorded program show its changes again.
     return list({each.text: each._replace(is_expected=stored.code == code) for each in changes}.values())
 
 
 def _skipped_updates(
-    table: Step, plan: FillPlan, offsets: Mapping[TopicPartition, OffsetMetadata]
+    app: str, table: Step, plan: FillPlan, offsets: Mapping[TopicPartition, OffsetMetadata]
 ) -> Iterator[Change]:
     """A table never stores an update that it cannot decode, so new types alone do not bring that back."""
     if table.role is not Role.TABLE:
@@ -46,7 +49,7 @@ def _skipped_updates(
         yield Change(
             f"the table of '{topic}' lacks the updates that its earlier types could not decode",
             inexact=table,
-            reset_options=f" --step {table.name}",
+            remedy=f"To read them again, run `streamctl streams reset {app} --step {table.name}`",
         )
 
 

@@ -33,11 +33,11 @@ def ask_consent(
         return [], stored.accepted
     texts = sorted(change.text for change, _ in asked)
     token = token_for(app, stored.fingerprint, stored.code, stored.accepted, texts)
+    reset = f"To compute the results again from the inputs, run `streamctl streams reset {app}`"
     refusals = [
         Refusal(
             change.text,
-            f"To compute the results again from the inputs, run `streamctl streams reset {app}"
-            f"{change.reset_options}`. To go on without that, {how_to_accept(token)}.",
+            f"{change.remedy or reset}. To go on without that, {how_to_accept(token)}.",
             step.declared_at,
         )
         for change, step in asked

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
+from itertools import filterfalse
 
 from msgspec.structs import replace
 
@@ -66,6 +67,9 @@ class Filler:
         next commit, which the caller may make then.
         """
         with self._task.filling():
+            for step in self._operators:
+                if step.operator is GroupRows and step.config.drops_none and step not in self._work:
+                    yield from self._find_rows_left_out(operator_of(self._operators, step, GroupRows))
             self._record()
             for step, work in list(self._work.items()):
                 self._task.context.retries.discard(step.topic)
@@ -81,6 +85,17 @@ class Filler:
                 if not writer.has_failed:
                     del self._outputs[step]
                     self._record()
+        is_decided = self._task.context.environment.are_groups_settled
+        has_groups = any(it.role is Role.GROUP for it in self._task.context.environment.partitions)
+        self._task.awaits_groups = has_groups and not is_decided and bool(self._stale or self._outputs)
+
+    def _find_rows_left_out(self, groups: GroupRows) -> Iterator[int]:
+        """Let a step of 0.8.0 refuse the stored rows whose group is None, which may never be updated."""
+        table = TableRows(groups.step.inputs[0], groups, Copies.OUTDATED)
+        for keys in chunks(filterfalse(groups.store.has, keys_of(table))):
+            rows, _ = map_column(table.value, keys, list(map(table.table.store.peek, keys)))
+            groups.contributions(keys, rows)
+            yield 0
 
     def _outdated_outputs(self) -> dict[Step, set[str]]:
         found = {}
@@ -163,7 +178,7 @@ class Filler:
     def _fill_lookup(self, join: TableLookup, work: Work) -> Iterator[int]:
         table, is_new = TableRows(join.step.inputs[1], join, work.copies), work.copies is Copies.NONE
         if is_new:
-            join.watermark_dated = NO_TIME
+            join.watermark_dated, join.has_preceded_table = NO_TIME, False
 
         def differing() -> Iterator[Rows]:
             for keys in chunks(keys_of(table)):

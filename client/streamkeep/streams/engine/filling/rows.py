@@ -104,7 +104,8 @@ class TableRows:
     def may_be_mixed(self, keys: Iterable[bytes]) -> bool:
         """Return whether other tasks may have yet to regroup or to join any of these rows again."""
         has_groups = any(each.role is Role.GROUP for each in self.step.upstream())
-        return has_groups or any(map(self.table.awaits_correction, keys))
+        is_regrouping = has_groups and not self.join.context.environment.are_groups_settled
+        return is_regrouping or any(map(self.table.awaits_correction, keys))
 
     def fail(self, key: bytes, error: Exception) -> bool:
         """Apply the error policy to a row, and return True if it must then be deleted, as by an update that

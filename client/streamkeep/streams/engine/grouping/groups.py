@@ -67,7 +67,8 @@ class Grouping:
         self.by = keys.by
         self.key = with_null_key(keys.codec)
         self.drops_none = False
-        """Set at a deployment while the step has the code with which 0.8.0 left out the group None."""
+        """Set at a deployment while the step has the code with which 0.8.0 left out the group None. It
+        then stops at such a row."""
         self.aggregates = aggregates
         self.kinds = {column: aggregates[column].kind for column in sorted(aggregates)}
         self.listings = [each for each in aggregates.values() if isinstance(each, Listing)]

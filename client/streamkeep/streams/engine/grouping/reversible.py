@@ -33,7 +33,7 @@ from streamkeep.streams.engine.grouping.values import (
     list_decoder,
     tagged,
 )
-from streamkeep.streams.engine.reducers import check_aggregates
+from streamkeep.streams.engine.reducers import check_aggregates, orders_undeclared
 from streamkeep_common.limits import KIB, MIB
 
 _NUMBERS = (int, float, Decimal)
@@ -71,6 +71,8 @@ class Count:
 
     ready_types: frozenset[type] = frozenset({bool, NoneType})
     """The types that need no `prepare`."""
+    compared: Sequence[Callable[[Any], Any] | None] = ()
+    """As in `Reducer`."""
 
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         self.kind = aggregate.kind
@@ -135,6 +137,7 @@ class Extreme(Count):
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         super().__init__(aggregate)
         self._choose = min if self.kind == "least" else max
+        self.compared = [self.of] if orders_undeclared(aggregate) else []
         declared = aggregate.input_type
         self._accepted = _NUMBERS if declared in _NUMBERS else declared if type(declared) is type else object
         self.ready_types = frozenset({NoneType, *(it for it in (int, str) if issubclass(it, self._accepted))})
@@ -263,6 +266,7 @@ class Top(Listing):
     ) -> None:
         super().__init__("top", of, limit, codec)
         self.by = by
+        self.compared = [by]
         self._ascending = ascending
         self.definition += (by, ascending)
 

@@ -22,6 +22,8 @@ from streamkeep.streams.engine.grouping.reversible import Count, Listing, Rules,
 from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
 from streamkeep.streams.engine.operator import StatefulOperator, serialized_keys, unreadable_keys
 from streamkeep.streams.engine.step import Step
+from streamkeep.streams.errors import Refusal
+from streamkeep.streams.refusals import refuse
 
 _SEPARATOR = b"\n"
 """What follows a stored contribution's JSON and comma, before its group's key. Compact JSON never has it."""
@@ -64,7 +66,7 @@ class GroupRows(StatefulOperator):
         self, row_keys: Sequence[bytes], rows: Sequence[Any]
     ) -> tuple[list[bytes | None], Errors]:
         """Return the rows' contributions in their stored form, and the errors by index. A row has none if it
-        is deleted, has no group, or fails.
+        is deleted or fails.
         """
         grouped, groups, errors = self._groups(rows)
         keys, key_errors = self._group_keys(groups)
@@ -122,10 +124,17 @@ class GroupRows(StatefulOperator):
         groups, failures = map_column(self._grouping.by, picker(present)(rows))
         if NoneType not in set(map(type, groups)):
             return present, groups, {}
-        left_out = set(failures)
-        if self._grouping.drops_none:
-            left_out = {at for at, group in enumerate(groups) if group is None}
-        pick = picker([at for at in range(len(groups)) if at not in left_out])
+        pick = picker([at for at in range(len(groups)) if at not in failures])
+        if self._grouping.drops_none and None in pick(groups):
+            problem = (
+                f"step '{self._grouping.name}' has rows whose group is None, which 0.8.0 has left out of its "
+                "results"
+            )
+            advice = (
+                "To add the group None, give the group_by a new version=. To go on without those rows, "
+                "filter the table before it. Neither needs a reset."
+            )
+            refuse([Refusal(problem, advice, self.step.declared_at)])
         return pick(present), pick(groups), {present[at]: error for at, error in failures.items()}
 
     def _group_keys(self, groups: Sequence[Any]) -> tuple[list[bytes], Errors]:
