@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from streamkeep._cluster.client import Client
+from streamkeep.admin.access import copy_acls
 from streamkeep.backup import defaults, findings, replacements
 from streamkeep.backup.archive import Backup
 from streamkeep.backup.reports import RestoreReport
@@ -22,7 +23,7 @@ from streamkeep_common.errors import (
     StreamkeepError,
     UnknownSettingError,
 )
-from streamkeep_common.image.access import acl_from_record, quota_from_record
+from streamkeep_common.image.access import quota_from_record
 from streamkeep_proto.v1.metadata_pb2 import AclRecord
 
 _REFUSALS: Final = (
@@ -90,10 +91,10 @@ class ClusterWide:
         report.quotas = len(added)
 
     async def _add_acls(self, records: Iterable[AclRecord], *, dry_run: bool) -> int:
-        acls = [acl_from_record(each) for each in records]
-        acls.sort(key=lambda each: not each.deny)  # An interruption must not leave out a deny rule.
+        # An interruption must not leave out a deny rule.
+        acls = sorted(records, key=lambda each: not each.deny)
         for start in range(0, len(acls), ACLS_AT_A_TIME):
-            new = await self._admin.add_acls(acls[start : start + ACLS_AT_A_TIME], validate_only=dry_run)
+            new = await copy_acls(self._client, acls[start : start + ACLS_AT_A_TIME], validate_only=dry_run)
             self._report.details += (findings.ACL_ADDED(item=each) for each in new if dry_run)
         return len(acls)
 

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from streamkeep._cluster.client import Client
+from streamkeep.admin.access import stored_acls
 from streamkeep.admin.settings import carried_settings, has_undecided_tier
 from streamkeep.backup import plans, stored, tiers, units
 from streamkeep.backup.archive import Archive, Backup, in_parallel
@@ -37,7 +38,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.findings import listed
-from streamkeep_common.image.access import acl_to_record, quota_to_record
+from streamkeep_common.image.access import quota_to_record
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.seams.bucket import BucketOpener, ObjectArchivedError
@@ -404,12 +405,12 @@ class _Creation:
     ) -> StoredBackup:
         admin = admin_of(self._client)
         earlier = await read_earlier(self._archive, folder, tier.predecessors)
-        acls = await admin.list_acls()
+        acls = await stored_acls(self._client)
         backup = StoredBackup(
             version=stored.VERSION,
             point=point,
-            acls=(acl_to_record(each) for each in acls if each.operation != EXPORT_USERS),
-            export_acls=(acl_to_record(each) for each in acls if each.operation == EXPORT_USERS),
+            acls=(each for each in acls if each.operation != EXPORT_USERS),
+            export_acls=(each for each in acls if each.operation == EXPORT_USERS),
             quotas=map(quota_to_record, await admin.list_quotas()),
             users=await admin.list_users(),
             expires_ms=point.time_ms + tier.store.delete_delay_ms,

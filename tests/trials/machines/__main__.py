@@ -7,6 +7,8 @@ growth  Under traffic from the SDK, librdkafka, a queue with delayed jobs and a 
         machine grows to three, and the growing command is killed once. Then the first is destroyed, the other
         two restart in turn, and the first comes back with an empty disk. The pauses are only printed.
         At last, all three are lost, and restored from a shared folder.
+upgrade The last release prepares and runs three machines with a registry and backups. They are upgraded by
+        the changelog's steps, one server at a time.
 
 Exit code 1 if a command fails, a client ends, a record is lost or repeated, or growing fails a write.
 The first run installs its programs with apt-get, and a Debian root and moto in ~/.cache/streamkeep/machines.
@@ -16,12 +18,12 @@ import argparse
 import subprocess
 import sys
 
-from tests.trials.machines import growing, images, losing
+from tests.trials.machines import growing, images, losing, upgrading
 from tests.trials.machines.site import Site
 from tests.trials.network.machines import is_isolated
 from tests.trials.network.running import run_isolated
 
-PARTS = {"loss": losing.run, "growth": growing.run}
+PARTS = {"loss": losing.run, "growth": growing.run, "upgrade": upgrading.run}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)

@@ -55,11 +55,16 @@ def install():
 def install_streamkeep(root):
     """Give a machine the guide's virtual environment."""
     _run("chroot", root, "/usr/bin/python3", "-m", "venv", "--without-pip", "/opt/streamkeep")
-    paths = [*(f"/opt/checkout/{name}" for name in SOURCES), "/opt/packages"]
-    (root / "opt/streamkeep/lib/python3.11/site-packages/checkout.pth").write_text("\n".join(paths))
+    use_sources(root, BINDS[ROOT])
     _, _, script = (Path(sys.prefix) / "bin/streamctl").read_text().partition("\n")
     (root / "opt/streamkeep/bin/streamctl").write_text(f"#!/opt/streamkeep/bin/python\n{script}")
     (root / "opt/streamkeep/bin/streamctl").chmod(0o755)
+
+
+def use_sources(root, folder):
+    """Make the programs that a machine starts from now on run the code in this folder of its own."""
+    paths = [*(f"{folder}/{name}" for name in SOURCES), "/opt/packages"]
+    (root / "opt/streamkeep/lib/python3.11/site-packages/checkout.pth").write_text("\n".join(paths))
 
 
 def _run(*command):

@@ -19,6 +19,12 @@ create_user() {
     echo "$users" | grep -qx "$1" || admin user create "$1" --new-password-file "$2"
 }
 
+# A star leaves out the cluster's own topics.
+let_describe_all() {
+    admin acl add "$1" --operation describe --topic '*' --group '*'
+    admin acl add "$1" --operation describe --topic __ --prefix
+}
+
 if has registry; then
     admin acl add User:registry --role registry
 fi
@@ -26,7 +32,8 @@ if has monitor; then
     admin acl add User:monitor --role monitor
 fi
 if has console; then
-    admin acl add User:console --operation describe --cluster --topic '*' --group '*'
+    admin acl add User:console --operation describe --cluster
+    let_describe_all User:console
 fi
 
 # The console and the registry accept passwords, but not certificates.
@@ -41,7 +48,7 @@ fi
 # This comes last, so that a bucket that cannot be used yet holds up no other service.
 if has backup; then
     admin acl add User:backup --operation alter,cluster-action --cluster
-    admin acl add User:backup --operation describe --topic '*' --group '*'
+    let_describe_all User:backup
     admin tier enable "$BUCKET" --backup-interval 1h
     @USERS_GRANT@
 fi
