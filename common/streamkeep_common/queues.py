@@ -35,6 +35,10 @@ DUE_HEADER = "streamkeep.due"
 
 DEFAULT_MAX_FAILURES = 10
 DEFAULT_MAX_LOSSES = 5
+SUSPECT_LOSSES = 2
+"""A record is suspected of crashing workers once it has been lost this many times in a row."""
+STARTED_BIT = 1 << 31
+"""Added to a record's crashes while it is marked as started, which puts them beyond every `max_losses`."""
 DEFAULT_SESSION_TIMEOUT_MS = 300_000
 """A busy worker sends no heartbeats, and the connection of a dead one breaks, so its session is long."""
 CONFIRMATION_LASTS_S = 10.0

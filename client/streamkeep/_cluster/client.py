@@ -48,6 +48,9 @@ class Client:
     `tls` and `credentials` are for a secured cluster: see `Tls`, `Password` and `Token`. Producers, consumers
     and admins accept them too, unless they are given a client. `client_id` identifies the client for quotas.
 
+    With `use_grpcio=False` the client never starts grpcio, so that children which the process forks later can
+    use that library themselves. This needs the extra `fork`.
+
     The client connects on first use and is then bound to that event loop. Use it with `async with`, or call
     `close`. If nothing answers within two seconds, the logger `streamkeep.bootstrap` gets a warning.
     """
@@ -60,6 +63,7 @@ class Client:
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         client_id: str = "",
+        use_grpcio: bool = True,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
@@ -69,10 +73,12 @@ class Client:
         self.rng = rng or random.SystemRandom()  # It has no state, so forked processes draw different ids.
         self.request_timeout_s = request_timeout_ms / 1_000
         addresses = parse_bootstrap(bootstrap)
-        self.loop = OwnLoop("client", partial(_check_process, addresses) if network is None else None)
+        check = partial(_check_process, addresses, use_grpcio=use_grpcio)
+        self.loop = OwnLoop("client", check if network is None else None)
         is_real_network = _uses_grpc(addresses, network)
         on_servers = _remember_names if is_real_network else None
-        network = _network_of(addresses, network, ClientSecurity(tls, credentials), client_id)
+        security = ClientSecurity(tls, credentials)
+        network = _network_of(addresses, network, security, client_id, use_grpcio=use_grpcio)
         self.connections = Connections(network, self.loop)
         self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng, on_servers)
         self.coordinators.warns_of_silence = is_real_network
@@ -174,12 +180,12 @@ def _uses_grpc(addresses: Sequence[str], given: Network | None) -> bool:
     return given is None and not any(map(is_in_process, addresses))
 
 
-def _check_process(addresses: Sequence[str]) -> None:
+def _check_process(addresses: Sequence[str], *, use_grpcio: bool) -> None:
     """Refuse a process that cannot connect, before a background task would be the one to find out."""
     if _uses_grpc(addresses, None):
         from streamkeep_common.seams.real.client_network import prepare_to_dial
 
-        prepare_to_dial()
+        prepare_to_dial(use_grpcio=use_grpcio)
     else:
         from streamkeep_common.seams.memory.network import check_not_inherited
 
@@ -187,7 +193,12 @@ def _check_process(addresses: Sequence[str]) -> None:
 
 
 def _network_of(
-    addresses: Sequence[str], given: Network | None, security: ClientSecurity, client_id: str
+    addresses: Sequence[str],
+    given: Network | None,
+    security: ClientSecurity,
+    client_id: str,
+    *,
+    use_grpcio: bool,
 ) -> Network:
     """Return the network to connect through: `given` if it is set, the in-memory network if the addresses
     belong to an in-process test cluster, and otherwise the real network.
@@ -195,7 +206,7 @@ def _network_of(
     if _uses_grpc(addresses, given):
         from streamkeep_common.security.networks import client_network
 
-        return client_network(security.tls, security.credentials, client_id)
+        return client_network(security.tls, security.credentials, client_id, use_grpcio=use_grpcio)
     if security.tls is not None:
         raise ValueError(
             "an in-memory network does not support TLS; to test TLS, start a test cluster with secure=True"

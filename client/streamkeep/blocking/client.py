@@ -30,6 +30,9 @@ class Client(Handle):
     `tls` and `credentials` are for a secured cluster: see `Tls`, `Password` and `Token`. Producers, consumers
     and admins accept them too, unless they are given a client. `client_id` identifies the client for quotas.
 
+    With `use_grpcio=False` the client never starts grpcio, so that children which the process forks later can
+    use that library themselves. This needs the extra `fork`.
+
     The client is thread-safe, and connects on first use.
     """
 
@@ -41,6 +44,7 @@ class Client(Handle):
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         client_id: str = "",
+        use_grpcio: bool = True,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
@@ -52,6 +56,7 @@ class Client(Handle):
             tls=tls,
             credentials=credentials,
             client_id=client_id,
+            use_grpcio=use_grpcio,
             network=network,
             clock=clock,
             rng=rng,

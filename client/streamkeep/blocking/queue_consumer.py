@@ -25,7 +25,12 @@ from streamkeep.queues.together import JointRun
 from streamkeep.schedules.schedule import Schedule
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, DEFAULT_SESSION_TIMEOUT_MS
+from streamkeep_common.queues import (
+    DEFAULT_MAX_FAILURES,
+    DEFAULT_MAX_LOSSES,
+    DEFAULT_SESSION_TIMEOUT_MS,
+    SUSPECT_LOSSES,
+)
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -89,9 +94,13 @@ class Jobs(BaseJobs[Job[K, V]]):
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""
         PORTAL.call(partial(self._settle_rest, Reject(reason)))
 
-    def release(self) -> None:
-        """Hand every job that has no outcome yet back to the queue; see `Job.release`."""
-        PORTAL.call(partial(self._settle_rest, "released"))
+    def release(self, *, keep_places: bool = False) -> None:
+        """Hand every job that has no outcome yet back to the queue; see `streamkeep.Jobs.release`."""
+        PORTAL.call(partial(self._release, keep_places=keep_places))
+
+    def mark(self, *, is_started: bool) -> None:
+        """Store whether the jobs may have begun; see `streamkeep.Jobs.mark`."""
+        PORTAL.call(partial(self._owner.mark, self._jobs, is_started=is_started))
 
 
 class QueueConsumer(Handle, Generic[K, V]):
@@ -114,6 +123,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         value_serializer: Serializer[V] = BYTES,  # type: ignore[assignment]
         max_failures: int | None = DEFAULT_MAX_FAILURES,
         max_losses: int | None = DEFAULT_MAX_LOSSES,
+        isolate_after_losses: int = SUSPECT_LOSSES,
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
@@ -188,7 +198,8 @@ class QueueConsumer(Handle, Generic[K, V]):
         """Wait for at least one job, and return up to `max_jobs`. The result is empty if no job arrives
         within `timeout_ms`, or if `stop` has been called.
         """
-        return Jobs(self._on_loop._member, self._call(self._on_loop._take, max_jobs, timeout_ms))
+        jobs, has_more = self._call(self._on_loop._take, max_jobs, timeout_ms)
+        return Jobs(self._on_loop._member, jobs, has_more=has_more)
 
     def metrics(self) -> QueueMetrics:
         """Return a snapshot of this worker's counters."""

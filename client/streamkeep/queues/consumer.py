@@ -37,6 +37,7 @@ from streamkeep_common.queues import (
     DEFAULT_MAX_FAILURES,
     DEFAULT_MAX_LOSSES,
     DEFAULT_SESSION_TIMEOUT_MS,
+    SUSPECT_LOSSES,
     queue_definition,
 )
 from streamkeep_common.seams.clock import Clock
@@ -70,6 +71,9 @@ class QueueConsumer(Generic[K, V]):
                     None, it is retried forever.
     max_losses      a job also goes there once this many workers have died or timed out while they ran it
                     alone (default 5).
+    isolate_after_losses
+                    a job runs alone once this many workers have died while they held it (default and
+                    minimum 2). The highest number among the queue's workers applies.
     backoff_ms      the delay before the first retry (default 1000). It doubles up to `max_backoff_ms`.
     max_processing_ms
                     a handler that runs for longer is cancelled, and its job fails (default: no limit).
@@ -103,6 +107,7 @@ class QueueConsumer(Generic[K, V]):
         value_serializer: Serializer[V] = BYTES,  # type: ignore[assignment]
         max_failures: int | None = DEFAULT_MAX_FAILURES,
         max_losses: int | None = DEFAULT_MAX_LOSSES,
+        isolate_after_losses: int = SUSPECT_LOSSES,
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
@@ -295,15 +300,17 @@ class QueueConsumer(Generic[K, V]):
         takes. Those that are unsettled when the consumer closes are released, or count as failed if an
         exception ends its `async with` block.
         """
-        return Jobs(self._member, await self._take(max_jobs, timeout_ms))
+        jobs, has_more = await self._take(max_jobs, timeout_ms)
+        return Jobs(self._member, jobs, has_more=has_more)
 
-    async def _take(self, max_jobs: int, timeout_ms: int | None) -> list[Any]:
+    async def _take(self, max_jobs: int, timeout_ms: int | None) -> tuple[list[Any], bool]:
         check_number("max_jobs", max_jobs, 1, MAX_CONCURRENCY)
         if timeout_ms is not None:
             timeout_ms = whole_ms("timeout_ms", timeout_ms)
         self._check_not_running()
         await self.start()
-        return await self._member.take(max_jobs, None if timeout_ms is None else timeout_ms / 1_000)
+        jobs = await self._member.take(max_jobs, None if timeout_ms is None else timeout_ms / 1_000)
+        return jobs, bool(jobs) and self._member.has_more
 
     def _check_not_running(self) -> None:
         if self._running.locked():

@@ -84,6 +84,13 @@ class Owner(Protocol):
         """Report the jobs' outcome (`verdict`) to the broker, and wait until it is stored."""
         ...
 
+    async def mark(self, jobs: Sequence[AnyJob], *, is_started: bool) -> None: ...
+
+    def return_in_place(self, jobs: Sequence[AnyJob]) -> None: ...
+
+    @property
+    def is_confirmed(self) -> bool: ...
+
     def identity(self) -> GroupMember: ...
 
     def stage(self, jobs: Sequence[AnyJob]) -> OffsetRanges: ...
@@ -152,6 +159,13 @@ class BaseJob(Record[K, V]):
         need not check this, because it is cancelled automatically.
         """
         return self._state.is_interrupted or self._state.status == "lost"
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the job has no outcome, and the broker has lately confirmed this worker's session. Check it
+        before you begin a job that has waited since `take`, because a paused worker hears late of a loss.
+        """
+        return self._state.lease.owner.is_confirmed and self._state.status == "leased"
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Give another process, such as a pool's, a copy of the job's fields."""
@@ -242,7 +256,9 @@ class Job(BaseJob[K, V]):
 class BaseJobs(TransactionJobs, Generic[J]):
     """The base class of the asyncio and the blocking `Jobs`."""
 
-    def __init__(self, owner: Owner, jobs: list[J]) -> None:
+    def __init__(self, owner: Owner, jobs: list[J], *, has_more: bool = False) -> None:
+        self.has_more = has_more
+        """Whether further jobs were ready when `take` returned. It is reliable only for one partition."""
         self._owner = owner
         self._jobs = jobs
         self._is_spent = False
@@ -313,6 +329,12 @@ class BaseJobs(TransactionJobs, Generic[J]):
         await self._owner.settle(rest, verdict)
         self._unconfirmed.difference_update(rest)
 
+    async def _release(self, *, keep_places: bool) -> None:
+        if keep_places:
+            self._unconfirmed.update(job for job in self._jobs if state_of(job).status == "leased")
+            self._owner.return_in_place(self._jobs)
+        await self._settle_rest("released")
+
     # --- TransactionJobs ---
 
     def _join_transaction(self) -> GroupMember:
@@ -366,6 +388,16 @@ class Jobs(BaseJobs[Job[K, V]]):
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""
         await self._settle_rest(Reject(reason))
 
-    async def release(self) -> None:
-        """Hand every job that has no outcome yet back to the queue; see `Job.release`."""
-        await self._settle_rest("released")
+    async def release(self, *, keep_places: bool = False) -> None:
+        """Hand every job that has no outcome yet back to the queue; see `Job.release`. With `keep_places`,
+        they are delivered before all later jobs, so use it only for jobs that you have not begun.
+        """
+        await self._release(keep_places=keep_places)
+
+    async def mark(self, *, is_started: bool) -> None:
+        """Store whether the jobs may have begun, for work that must never begin twice. If this worker dies,
+        a marked job becomes a dead letter instead of running again. Any outcome removes the mark.
+
+        The call waits out an outage. It also returns if the jobs are lost, so check `is_confirmed` next.
+        """
+        await self._owner.mark(self._jobs, is_started=is_started)

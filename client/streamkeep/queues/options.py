@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 from streamkeep._program.user_functions import ASYNC, check_function
 from streamkeep._program.user_values import whole_number
-from streamkeep_common.queues import MAX_DELAY_MS
+from streamkeep_common.queues import MAX_DELAY_MS, SUSPECT_LOSSES
 
 MAX_CONCURRENCY = 10_000
 MAX_PROCESSES = 1_024
@@ -35,11 +35,13 @@ class QueueOptions:
     session_timeout_ms: int | None
     client_id: str
     tracebacks: bool = True
+    isolate_after_losses: int = SUSPECT_LOSSES
 
     def __post_init__(self) -> None:
         for name in ("max_failures", "max_losses"):
             if getattr(self, name) is not None:
                 check_number(name, getattr(self, name), 1, 2**31 - 1)
+        check_number("isolate_after_losses", self.isolate_after_losses, SUSPECT_LOSSES, 2**31 - 1)
         for name in ("max_processing_ms", "session_timeout_ms"):
             if getattr(self, name) is not None:
                 object.__setattr__(self, name, whole_ms(name, getattr(self, name), 1, 2**31 - 1))

@@ -32,6 +32,10 @@ class Settlements:
         self._pause: QueuePause | None = None
         self._skipped = 0
         self._is_forced = False
+        self._marks: dict[tuple[int, int], bool] = {}
+        """Whether each job, by partition and offset, is to be marked as started or unmarked."""
+        self._last_return = 0
+        """The number of the last report whose released jobs keep their places."""
 
     @property
     def latest(self) -> int:
@@ -61,6 +65,20 @@ class Settlements:
         self, outcome: Outcome, partition: int, offset: int, delay_ms: int = 0, *, due_ms: int = 0
     ) -> None:
         self._open[outcome, partition, delay_ms, due_ms].append(offset)
+
+    def add_mark(self, partition: int, offset: int, *, is_started: bool) -> None:
+        self._marks[partition, offset] = is_started
+        self.force()
+
+    def keep_places(self) -> None:
+        """Note that the jobs which have just been released have not begun."""
+        self._last_return = self._last_sent + 1
+        self.force()
+
+    @property
+    def is_returning(self) -> bool:
+        """Whether jobs that keep their places are on their way back. A new lease would overtake them."""
+        return self.answered < self._last_return
 
     def count_skipped(self) -> None:
         """Note that the job which is acknowledged next has needed no work."""
@@ -92,6 +110,10 @@ class Settlements:
                 taken[-1].time_ms = time_ms
             if self._skipped:
                 taken[-1].skipped, self._skipped = self._skipped, 0
+            if self._last_return == self._last_sent:
+                taken[-1].keeps_places = True
+            if self._marks:
+                self._take_marks(taken[-1])
             if self._pause is not None:
                 taken[-1].pause.CopyFrom(self._pause)
                 self._pause = None
@@ -99,6 +121,12 @@ class Settlements:
             self._open.clear()
             self._is_forced = False
         return taken
+
+    def _take_marks(self, settlement: Settlement) -> None:
+        for ranges, wanted in ((settlement.marked, True), (settlement.unmarked, False)):
+            if found := [job for job, is_started in self._marks.items() if is_started == wanted]:
+                ranges.CopyFrom(pack_ranges(ranges_of(found)))
+        self._marks.clear()
 
     def answer(self, number: int, now_s: float) -> float | None:
         """Record that the broker has confirmed all reports (settlements) up to `number`. Returns the

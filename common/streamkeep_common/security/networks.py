@@ -24,13 +24,15 @@ WINDOW_S: Final = 60.0
 MAX_LINES: Final = 50
 
 
-def client_network(tls: Tls | None, credentials: Credentials | None, client_id: str = "") -> Network:
+def client_network(
+    tls: Tls | None, credentials: Credentials | None, client_id: str = "", *, use_grpcio: bool = True
+) -> Network:
     """Build the network through which a client connects, with its TLS settings, credentials and client id.
 
     Raises OSError for unusable TLS files, and ImportError if password login needs a missing package.
     """
     contexts = None if tls is None else TlsContexts(tls, clock=RealClock())
-    network: Network = RecordNetwork(ClientNetwork(contexts), tls=contexts)
+    network: Network = RecordNetwork(ClientNetwork(contexts, use_grpcio=use_grpcio), tls=contexts)
     if contexts is not None:
         network = TlsNetwork(network, contexts)
     if client_id:

@@ -177,6 +177,9 @@ class Settlement(_message.Message):
     TIME_MS_FIELD_NUMBER: _builtins.int
     PAUSE_FIELD_NUMBER: _builtins.int
     SKIPPED_FIELD_NUMBER: _builtins.int
+    MARKED_FIELD_NUMBER: _builtins.int
+    UNMARKED_FIELD_NUMBER: _builtins.int
+    KEEPS_PLACES_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     time_ms: _builtins.int
@@ -187,6 +190,8 @@ class Settlement(_message.Message):
     """How many records of `acknowledged` needed no work, such as cancelled tasks. Their share of the queue's rate is
     given back. A host of 0.8.0 ignores it.
     """
+    keeps_places: _builtins.bool
+    """The records of `released` without a delay have not begun, and go before all others of their partition."""
     @_builtins.property
     def acknowledged(self) -> Global___OffsetRanges:
         """Records that were processed."""
@@ -235,6 +240,16 @@ class Settlement(_message.Message):
     def pause(self) -> Global___QueuePause:
         """Asks the host to lease nothing for a while."""
 
+    @_builtins.property
+    def marked(self) -> Global___OffsetRanges:
+        """Records that may begin, and must not begin again if the member is removed. They stay leased, and get the highest
+        bit of `Lease.crashes`. A host of 0.8.0 ignores this field and the next two.
+        """
+
+    @_builtins.property
+    def unmarked(self) -> Global___OffsetRanges:
+        """Records that have not begun after all, and lose that bit. Both fields apply before the outcomes."""
+
     def __init__(
         self,
         *,
@@ -252,10 +267,13 @@ class Settlement(_message.Message):
         time_ms: _builtins.int = ...,
         pause: Global___QueuePause | None = ...,
         skipped: _builtins.int = ...,
+        marked: Global___OffsetRanges | None = ...,
+        unmarked: Global___OffsetRanges | None = ...,
+        keeps_places: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "pause", b"pause", "rejected", b"rejected", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "discarded", b"discarded", "exhausted", b"exhausted", "marked", b"marked", "pause", b"pause", "rejected", b"rejected", "released", b"released", "retried", b"retried", "unmarked", b"unmarked"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried", "skipped", b"skipped", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "discarded", b"discarded", "exhausted", b"exhausted", "keeps_places", b"keeps_places", "marked", b"marked", "number", b"number", "pause", b"pause", "rejected", b"rejected", "release_delays_ms", b"release_delays_ms", "release_due_times_ms", b"release_due_times_ms", "released", b"released", "retried", b"retried", "skipped", b"skipped", "time_ms", b"time_ms", "unmarked", b"unmarked"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -332,6 +350,7 @@ class QueueRequest(_message.Message):
     MAX_FAILURES_FIELD_NUMBER: _builtins.int
     MAX_LOSSES_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    SPARED_LOSSES_FIELD_NUMBER: _builtins.int
     capacity: _builtins.int
     """The total number of records that the member will hold, at most 20,000."""
     byte_limit: _builtins.int
@@ -342,6 +361,8 @@ class QueueRequest(_message.Message):
     """
     max_losses: _builtins.int
     """Likewise for `Lease.crashes`; 0 = 5."""
+    spared_losses: _builtins.int
+    """How many of a record's first losses do not count toward leasing it alone. The highest number of any member applies."""
     @_builtins.property
     def settlements(self) -> _containers.RepeatedCompositeFieldContainer[Global___Settlement]:
         """In order of their numbers."""
@@ -364,10 +385,11 @@ class QueueRequest(_message.Message):
         max_failures: _builtins.int = ...,
         max_losses: _builtins.int = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
+        spared_losses: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "held", b"held"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "capacity", b"capacity", "held", b"held", "max_failures", b"max_failures", "max_losses", b"max_losses", "partitions", b"partitions", "settlements", b"settlements"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "capacity", b"capacity", "held", b"held", "max_failures", b"max_failures", "max_losses", b"max_losses", "partitions", b"partitions", "settlements", b"settlements", "spared_losses", b"spared_losses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__byte_limit: _TypeAlias = _typing.Literal["byte_limit"]  # noqa: Y015
     _WhichOneofArgType__byte_limit: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit"]  # noqa: Y015
@@ -384,10 +406,13 @@ class QueueResponse(_message.Message):
     SETTLED_FIELD_NUMBER: _builtins.int
     LEASES_FIELD_NUMBER: _builtins.int
     IS_AT_LIMIT_FIELD_NUMBER: _builtins.int
+    HAS_MORE_FIELD_NUMBER: _builtins.int
     settled: _builtins.int
     """The number of the member's last stored settlement; 0 = no news."""
     is_at_limit: _builtins.bool
     """As in QueueInfo. It is only sent along with other news."""
+    has_more: _builtins.bool
+    """Sent with leases from a topic with one partition: further records are ready, or unread."""
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lease]:
         """Records that the member now holds."""
@@ -398,10 +423,11 @@ class QueueResponse(_message.Message):
         settled: _builtins.int = ...,
         leases: _abc.Iterable[Global___Lease] | None = ...,
         is_at_limit: _builtins.bool = ...,
+        has_more: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_at_limit", b"is_at_limit", "leases", b"leases", "settled", b"settled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_more", b"has_more", "is_at_limit", b"is_at_limit", "leases", b"leases", "settled", b"settled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -426,7 +452,9 @@ class Lease(_message.Message):
     frame: _builtins.bytes
     """A serialized LogSegment with one batch. It contains the leased records, and may contain others."""
     crashes: _builtins.int
-    """How many of the losses happened while the member held nothing else. If absent, all of them may have."""
+    """How many of the losses happened while the member held nothing else. If absent, all of them may have. The highest
+    bit, which exceeds every limit, means that a removed member had marked the records.
+    """
     decoded_bytes: _builtins.int
     """An estimate of the size of the leased records once they are decompressed."""
     @_builtins.property

@@ -60,7 +60,14 @@ from streamkeep_broker.groups.queues.state import (
 from streamkeep_broker.groups.queues.turn import Grant, Records, Turn
 from streamkeep_broker.groups.queues.workers import Offer, Worker, Workers
 from streamkeep_common.offset_gaps import count_outside
-from streamkeep_common.queues import DEAD_LETTERS, OffsetRange, consecutive, offsets_in, unpack_ranges
+from streamkeep_common.queues import (
+    DEAD_LETTERS,
+    STARTED_BIT,
+    OffsetRange,
+    consecutive,
+    offsets_in,
+    unpack_ranges,
+)
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, QueuePause, Settlement
 
 MAX_FETCHED_RANGES = 1_024
@@ -133,6 +140,10 @@ class Dispatcher:
         # A suspect needs a member to itself, so it chooses before any other record can fill that member.
         self._lease_suspects(turn, records)
 
+        # Records that were lost, or handed back before they began, were ahead of all others, and stay so.
+        for lane in self._due.first_lanes():
+            self._lease_lane(turn, records, lane, is_sharing=False)
+
         # A job that has paused the queue may do so again, so the others go first for a while. After that it
         # leads the waiting records, or a queue that is never empty would starve it.
         if self._due.last and not self.pace.lets_others_go_first(now_ms):
@@ -188,7 +199,7 @@ class Dispatcher:
             self._lease_lane(turn, records, lane, is_sharing=is_sharing)
 
     def _lease_waiting(self, turn: Turn, records: Records, *, is_sharing: bool) -> None:
-        """Lease the other due records: retried, released, lost, delayed, woken and unblocked ones alike."""
+        """Lease the other due records: retried, released, delayed, woken and unblocked ones alike."""
         for lane in self._due.lanes(of_suspects=False):
             self._lease_lane(turn, records, lane, is_sharing=is_sharing)
 
@@ -208,6 +219,8 @@ class Dispatcher:
         if self._workers.allowance == 0:
             return  # Asking for the partitions rotates them, and the first would lose its place for nothing.
         for partition in records.with_new_frames():
+            if self._due.has_returned(partition):
+                continue  # Their batch is being fetched again, and new records must not overtake them.
             if partition in self.state.cursors and partition not in self.key_order.rebuilding:
                 self._read_partition(turn, records, partition)
                 if self._rules.is_shared and not self._workers.open:
@@ -238,14 +251,25 @@ class Dispatcher:
         """Return whether jobs that have not paused the queue are due, unread, or behind a running job."""
         if self._due.has_others(now_ms):
             return True
+        return self._has_unread(records) or self.key_order.has_leased_head()
+
+    def _has_unread(self, records: Records) -> bool:
         has_unread = any(
             cursor.offset < min(self._end_of(partition), records.end_offset(partition))
             for partition, cursor in self.state.cursors.items()
         )
         # A full queue reads nothing, so waiting for its unread jobs would only keep it full.
-        if has_unread and not self.is_at_limit:
-            return True
-        return self.key_order.has_leased_head()
+        return has_unread and not self.is_at_limit
+
+    def has_more(self, records: Records, now_ms: int) -> bool:
+        """Return whether the last turn has left jobs for which only room or a fetch is missing.
+
+        Only the jobs of a single partition have an order, so the search is saved for other topics.
+        """
+        if 1 in self.state.cursors or self._workers.allowance == 0:
+            return False
+        lanes = self._due.lanes(of_suspects=False)
+        return self._has_unread(records) or any(self._due.first(each, now_ms) for each in lanes)
 
     @property
     def _room_for_woken(self) -> int:
@@ -509,6 +533,9 @@ class Dispatcher:
             return  # It was sent again after a reconnection, and the member may hold the same records anew.
         self.state.set_holder(member_id, holder._replace(settled=settlement.number))
 
+        if settlement.marked.starts or settlement.unmarked.starts:
+            self._mark(member_id, settlement)
+
         # These records are finished. The member has already stored the letters of the dead ones.
         before = self.state.header.acknowledged
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
@@ -541,6 +568,13 @@ class Dispatcher:
                 )
                 self._store_earlier(each, ahead_ms)
 
+    def _mark(self, member_id: str, settlement: Settlement) -> None:
+        """Store which records may have begun. Whoever gets one of them next makes it a dead letter."""
+        for ranges, bit in ((settlement.marked, STARTED_BIT), (settlement.unmarked, 0)):
+            for each in self.held(member_id, unpack_ranges(ranges)):
+                history = each.history._replace(crashes=each.history.crashes & ~STARTED_BIT | bit)
+                self.state.put(each._replace(history=history))
+
     def _release(self, member_id: str, settlement: Settlement, now_ms: int, ahead_ms: int) -> None:
         """Let the released records wait without counting a failure. Those with a delay are *postponed*."""
         times_ms = settlement.release_delays_ms or repeat(0), settlement.release_due_times_ms or repeat(0)
@@ -551,7 +585,7 @@ class Dispatcher:
                     self._wait(cleared, "postponed", self._rules.apart_from_delay(now_ms + delay_ms))
                     self._store_earlier(each, now_ms + delay_ms - due_ms if due_ms > 0 else ahead_ms)
                 else:
-                    self._wait(each, "released")
+                    self._wait(each, "released", keeps_place=settlement.keeps_places)
 
     def _store_earlier(self, each: Range, ahead_ms: int) -> None:
         """Store the wait of a range that was just settled as if the clock were not `ahead_ms` ahead."""
@@ -594,7 +628,7 @@ class Dispatcher:
         for each in [each for each in self.state if each.state == number]:
             missing = [at for at in range(each.start, each.end) if (each.partition, at) not in known]
             for start, end in consecutive(missing):
-                self._wait(each._replace(start=start, end=end), "released")
+                self._wait(each._replace(start=start, end=end), "released", keeps_place=True)
 
     def remove(self, member_ids: Iterable[str]) -> None:
         """Forget members that were removed from the group, and make their records available again.
@@ -610,16 +644,17 @@ class Dispatcher:
                 crashes, suspicions, tried = each.history
                 if counts[each.state] == 1:
                     crashes, tried = crashes + 1, self._workers.tried_after(tried, each.state)
-                history = History(crashes, suspicions + 1, tried)
-                self._wait(each._replace(losses=each.losses + 1, history=history), "lost")
+                history = History(crashes, suspicions + (each.losses >= self._workers.spared_losses), tried)
+                self._wait(each._replace(losses=each.losses + 1, history=history), "lost", keeps_place=True)
 
-    def _wait(self, each: Range, outcome: str, due_ms: int = 0) -> None:
+    def _wait(self, each: Range, outcome: str, due_ms: int = 0, *, keeps_place: bool = False) -> None:
         """Make records wait until `due_ms`. They keep their key, so the records behind them stay blocked."""
         assert each.state >= WAITING, "a finished or undeliverable record is never delivered again"
         self.outcomes[outcome] += each.end - each.start
         # A share group's members are brokers. No record crashes them, and each takes only some partitions.
         history = NO_HISTORY if self._rules.is_shared else each.history
         self.state.put(each._replace(state=WAITING, time_ms=due_ms, history=history))
+        self._due.place(each, is_first=keeps_place and not self._rules.is_shared)
 
     def _finish(self, run: Sequence[Range], outcome: str) -> int:
         assert all(each.state > WAITING for each in run), "only a member that holds a record can finish it"

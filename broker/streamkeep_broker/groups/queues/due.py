@@ -14,7 +14,8 @@ class Lane(NamedTuple):
 
     Most records share their partition's main lane. Suspects, and records that are waiting for particular
     workers, are set aside with those that have the same needs, so that they hold up no others. So are records
-    that must be fetched from the bucket. Those that have paused the queue have a lane that `is_last`.
+    that must be fetched from the bucket. Those that have paused the queue have a lane that `is_last`,
+    and those that have returned without an outcome have one that `is_first`.
     """
 
     partition: int
@@ -22,6 +23,7 @@ class Lane(NamedTuple):
     needs: tuple[int, int, int] | None = None
     is_in_bucket: bool = False
     is_last: bool = False
+    is_first: bool = False
 
 
 def side_lane(each: Range) -> Lane:
@@ -57,6 +59,8 @@ class DueRanges:
         self._lanes: dict[Lane, _Sweep] = {}
         self.last: set[tuple[int, int]] = set()
         """The partition and offset of each record that goes into a last lane when it is due."""
+        self._returned: set[tuple[int, int]] = set()
+        """Likewise for the first lanes."""
 
     def lanes(self, *, of_suspects: bool) -> list[Lane]:
         """Return the lanes, starting with the one that was served longest ago."""
@@ -67,6 +71,14 @@ class DueRanges:
     def last_lanes(self) -> list[Lane]:
         """Return the lanes that `lanes` leaves out."""
         return [each for each in self._lanes if each.is_last]
+
+    def first_lanes(self) -> list[Lane]:
+        """Return those of `lanes` that go before all others."""
+        return [each for each in self._lanes if each.is_first] if self._lanes else []
+
+    def has_returned(self, partition: int) -> bool:
+        """Return whether records may wait in the partition's first lane, other than for the bucket."""
+        return bool(self._lanes) and Lane(partition, is_first=True) in self._lanes
 
     def has_others(self, now_ms: int) -> bool:
         """Return whether any record outside the last lanes may be due."""
@@ -79,6 +91,15 @@ class DueRanges:
             self.last = {each for each in self.last if self._state.at(*each)}
         self.last.update((each.partition, at) for each in ranges for at in range(each.start, each.end))
 
+    def place(self, each: Range, *, is_first: bool) -> None:
+        """Say whether these records go to a first lane, the next time that they are due."""
+        if not is_first and not self._returned:
+            return
+        if len(self._returned) > 2 * self._state.records.total():  # Most have finished.
+            self._returned = {one for one in self._returned if self._state.at(*one)}
+        change = self._returned.update if is_first else self._returned.difference_update
+        change((each.partition, at) for at in range(each.start, each.end))
+
     def collect(self, now_ms: int, limit: int) -> int:
         """Add the ranges whose time has come. Looks at `limit` timers at most, and returns how many."""
         timers, count = self._state.timers, 0
@@ -87,7 +108,9 @@ class DueRanges:
             time_ms, partition, start = heappop(timers)
             each = self._state.at(partition, start)
             if each is not None and (each.start, each.state, each.time_ms) == (start, WAITING, time_ms):
-                main = Lane(partition, is_last=(partition, start) in self.last)
+                is_last = (partition, start) in self.last
+                is_first = not is_last and (partition, start) in self._returned
+                main = Lane(partition, is_last=is_last, is_first=is_first)
                 self._add(side_lane(each) if each.history.is_suspect else main, start)
         return count
 
@@ -110,7 +133,7 @@ class DueRanges:
         sweep = self._lanes[lane] = self._lanes.pop(lane)
         position = heappop(sweep.heap)
         self.last.discard((lane.partition, position[1]))
-        if not self._oldest_first:
+        if not (self._oldest_first or lane.is_first):
             sweep.position = position
 
     def set_aside(self, lane: Lane, each: Range) -> None:

@@ -329,7 +329,11 @@ class HostedQueue:
             self.stall_clock.active_s = self._environment.clock.monotonic()
         for grant in turn.grants:  # Leases carry the answer, because one message costs less than two.
             answers.pop(grant.member_id, None)
-        responses = [*answers.values(), *self._leases(turn)]
+        leases = list(self._leases(turn))
+        if leases and self.dispatcher.has_more(self.reader, now_ms):
+            for _link, response, _size_bytes in leases:
+                response.queue.has_more = True
+        responses = [*answers.values(), *leases]
         self._cache.trim()
         waits_s = list(delays_s.values())
         if turn.is_exhausted:

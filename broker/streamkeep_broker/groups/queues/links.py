@@ -39,6 +39,10 @@ def share_outcomes(settlement: Settlement) -> list[str]:
     return [each for each in ("discarded", "rejected", "exhausted") if settlement.HasField(each)]
 
 
+def _count_marks(settlement: Settlement) -> int:
+    return sum(check_ranges(each) for each in (settlement.marked, settlement.unmarked) if each.ByteSize())
+
+
 def _check_pause(settlement: Settlement) -> None:
     pause = settlement.pause
     if check_ranges(pause.jobs) > sum(settlement.released.lengths):
@@ -116,7 +120,9 @@ class Link:
         if request.HasField("byte_limit"):
             room_bytes = min(room_bytes, request.byte_limit - self.leased_bytes)
         limits = request.max_failures or DEFAULT_MAX_FAILURES, request.max_losses or DEFAULT_MAX_LOSSES
-        return Offer(request.capacity, room_bytes if is_ready else 0, *limits, self._partitions)
+        return Offer(
+            request.capacity, room_bytes if is_ready else 0, *limits, self._partitions, request.spared_losses
+        )
 
     def send(self, response: MemberResponse, size_bytes: int) -> None:
         """Send a response, whose leases take `size_bytes` of the broker's memory until they are written."""
@@ -148,10 +154,12 @@ class Link:
             byte_limit=request.byte_limit if request.HasField("byte_limit") else None,
             max_failures=request.max_failures,
             max_losses=request.max_losses,
+            spared_losses=request.spared_losses,
         )
         for each in request.settlements:
             count = 1 + sum(map(check_ranges, (each.acknowledged, each.dead, each.released, each.retried)))
             count += sum(check_ranges(getattr(each, name)) for name in share_outcomes(each))
+            count += _count_marks(each)
             delays_ms = each.delays_ms
             if len(delays_ms) != len(each.retried.starts) or max(delays_ms, default=0) > MAX_DELAY_MS:
                 raise InvalidRequestError(f"each retried range needs a delay of at most {MAX_DELAY_MS} ms")

@@ -21,7 +21,7 @@ from operator import add, sub
 from typing import NamedTuple
 
 from streamkeep_broker.groups.queues.spans import Span, SpanId, decode_span
-from streamkeep_common.queues import DEAD_LETTERS
+from streamkeep_common.queues import DEAD_LETTERS, SUSPECT_LOSSES
 from streamkeep_proto.v1.queues_pb2 import QueueChange, QueuePace
 
 WAITING = 0
@@ -34,8 +34,6 @@ REJECTED, EXHAUSTED = UNDELIVERABLE = -3, -4
 """The states of a share group's records that are not delivered again, and wait for their dead letters."""
 
 NO_KEY = 0
-SUSPECT_LOSSES = 2
-"""A record is suspected of crashing workers once it has been lost this many times in a row."""
 ROWS_PER_STEP = 1_000
 """How many offset ranges of a queue's stored state are loaded before other tasks get to run."""
 END = 2**63 - 1
@@ -335,7 +333,7 @@ class QueueState:
         """Make `change` a snapshot, yielding regularly. The state must not change meanwhile."""
         rows = list(self)
         change.CopyFrom(encode(self.header, self.cursors, self.holders, [], self.spans.values()))
-        has_history = any(each.failures or each.losses for each in rows)
+        has_history = any(each.failures or each.losses or each.history.crashes for each in rows)
         for first in range(0, len(rows), ROWS_PER_STEP):
             part = encode(Header(), {}, {}, rows[first : first + ROWS_PER_STEP], has_history=has_history)
             if first:
@@ -401,7 +399,7 @@ def encode(
         time_deltas=_deltas(times_ms),
         keys=keys,
     )
-    if has_history or any(failures) or any(losses):
+    if has_history or any(failures) or any(losses) or histories.count(NO_HISTORY) < len(histories):
         for column, values in zip(
             (change.crashes, change.suspicions, change.tried), zip(*histories, strict=True), strict=True
         ):

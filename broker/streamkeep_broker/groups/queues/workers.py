@@ -28,6 +28,7 @@ class Offer(NamedTuple):
     max_losses: int = DEFAULT_MAX_LOSSES
     partitions: frozenset[int] = frozenset()
     """Empty stands for all."""
+    spared_losses: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -57,6 +58,8 @@ class Workers:
         """The workers that can take more of the current partition, in the order in which they are served."""
         self.allowance: int | None = None
         """How many more records the queue's pace allows in this turn, or None for any number."""
+        self.spared_losses = 0
+        """How many of a record's first losses raise no suspicion. It outlasts the members that have asked."""
         self._retry_allowance, self._is_owed_new = 0, False
         """Like a worker's `retry_room` and `is_owed_new`, for the allowance."""
         self._is_filtered = False
@@ -88,6 +91,8 @@ class Workers:
             self._draining = set()
         has_room = (each for each in self._workers.values() if each.room > 0 and each.room_bytes > 0)
         self._line = [] if state.header.is_paused else list(has_room)
+        if self._line:
+            self.spared_losses = max(each.spared_losses for each in offers.values())
         self._is_filtered = any(each.partitions for each in self._line)
         self._open(self._line)
         self.allowance = allowance

@@ -22,13 +22,13 @@ from streamkeep_common.seams.tls.contexts import TlsContexts
 class ClientNetwork:
     """A `seams.Network` on gRPC that can also dial in a forked child and under gevent."""
 
-    def __init__(self, tls: TlsContexts | None = None) -> None:
-        self._tls = tls
+    def __init__(self, tls: TlsContexts | None = None, *, use_grpcio: bool = True) -> None:
+        self._tls, self._use_grpcio = tls, use_grpcio
         if is_forked() and f"{__package__}.network" in sys.modules and not find_spec("h2"):
             _grpcio()  # This raises at once if the parent has connected.
 
     def dial(self, address: str) -> Channel:
-        if _uses_http2():
+        if not self._use_grpcio or _uses_http2():
             from streamkeep_common.seams.http2.channel import Http2Channel
 
             return Http2Channel(address, self._tls)
@@ -43,9 +43,11 @@ class ClientNetwork:
         return await _grpcio().serve_bytes(address, handler, tls)
 
 
-def prepare_to_dial() -> None:
+def prepare_to_dial(*, use_grpcio: bool = True) -> None:
     """Load the gRPC client. Raises RuntimeError if none can work in this process."""
-    if _uses_http2():
+    if not use_grpcio and not find_spec("h2"):
+        raise RuntimeError("a client that does not use grpcio needs `pip install 'streamkeep[fork]'`")
+    if not use_grpcio or _uses_http2():
         import_module("streamkeep_common.seams.http2.channel")
     else:
         _grpcio()
