@@ -6,10 +6,12 @@ kombu finds it through `streamkeep_kombu`. Importing this package registers the 
 to nothing.
 """
 
+import os
+
 from celery import signals
 from kombu.transport import TRANSPORT_ALIASES
 
-from streamkeep_celery import cluster
+from streamkeep_celery import cluster, starting
 from streamkeep_celery.errors import ClusterUnavailableError, RefusedError, UnroutableError
 from streamkeep_celery.transport import Transport
 
@@ -24,8 +26,15 @@ def _prepare_worker(**_details: object) -> None:
     # tasks are revoked.
     Mingle.compatible_transports.add(Transport.driver_type)
     Gossip.compatible_transports.add(Transport.driver_type)
+    cluster.THIS_PROGRAM.is_worker, cluster.THIS_PROGRAM.main_pid = True, os.getpid()
+
+
+def _prepare_child(**_details: object) -> None:
+    """A child that is spawned instead of forked inherits nothing."""
     cluster.THIS_PROGRAM.is_worker = True
 
 
 TRANSPORT_ALIASES["streamkeep"] = "streamkeep_celery:Transport"
 signals.worker_init.connect(_prepare_worker)
+signals.worker_process_init.connect(_prepare_child)
+signals.task_received.connect(starting.guard)

@@ -16,7 +16,6 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import OperationalError
 from kombu.transport import base
 
-from streamkeep.blocking import QueueConsumer
 from streamkeep.errors import AuthorizationFailedError, UnknownTopicError
 from streamkeep_celery import envelopes
 from streamkeep_celery.arguments import check_arguments
@@ -26,11 +25,14 @@ from streamkeep_celery.declarations import Declarations, Declared, not_found
 from streamkeep_celery.doorbell import Doorbell
 from streamkeep_celery.envelopes import Envelope
 from streamkeep_celery.errors import ClusterUnavailableError, RefusedError, as_kombu_errors
-from streamkeep_celery.intake import Intake, Lane, Outcome, Task, opened, store_outcomes
+from streamkeep_celery.getting import Getter
+from streamkeep_celery.intake import Intake, Subscription, Ticket
 from streamkeep_celery.letters import Letter
 from streamkeep_celery.mailboxes import Mailbox
-from streamkeep_celery.publishing import publish, warn_of_priorities
+from streamkeep_celery.publishing import publish
 from streamkeep_celery.routes import is_for_monitoring
+from streamkeep_celery.sides import Ordering
+from streamkeep_celery.tasks import Outcome, Task, store_outcomes
 
 Settle = Callable[[Outcome], None]
 
@@ -45,12 +47,13 @@ class Connection(Protocol):
     cluster: Cluster
     declarations: Declarations
     doorbell: Doorbell
+    ordering: Ordering
     channels: list[Channel]
 
 
 class _Consumer(NamedTuple):
     queue: str
-    source: Mailbox | Lane
+    source: Mailbox | Subscription
     callback: Callable[[Any], None]
     needs_ack: bool
 
@@ -67,9 +70,10 @@ class Channel(base.StdChannel):
         self.events: defaultdict[str, set[object]] = defaultdict(set)
         self._cluster, self._declarations = connection.cluster, connection.declarations
         self._client, self._ring = connection.client, connection.doorbell.ring
-        self._intake = Intake(self._cluster, self._ring)
+        self._ordering = connection.ordering
+        self._intake = Intake(self._cluster, self._ordering, self._ring)
         self._consumers: dict[str, _Consumer] = {}
-        self._getters: dict[str, QueueConsumer[bytes, bytes]] = {}
+        self._getters: dict[str, Getter] = {}
         self._unacknowledged: dict[int, Settle] = {}
         self._tags = itertools.count(1)
 
@@ -101,8 +105,6 @@ class Channel(base.StdChannel):
         self._declarations.delete_exchange(exchange)
 
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> dict[str, Any]:
-        if options.get("max_priority") or arguments.get("x-max-priority"):
-            warn_of_priorities()
         prepared: dict[str, Any] = base.to_rabbitmq_queue_arguments(arguments, **options)
         return prepared
 
@@ -199,7 +201,7 @@ class Channel(base.StdChannel):
         self, queue: str, *, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **flags: Any
     ) -> str:
         check_arguments(f"the consumer of queue {queue!r}", flags.get("arguments"))
-        source: Mailbox | Lane | None = self._declarations.mailbox(queue)
+        source: Mailbox | Subscription | None = self._declarations.mailbox(queue)
         if isinstance(source, Mailbox):
             source.on_change = self._ring
         else:
@@ -213,7 +215,7 @@ class Channel(base.StdChannel):
     def basic_cancel(self, consumer_tag: str, **_: Any) -> None:
         if (consumer := self._consumers.pop(consumer_tag, None)) is None or self._cluster.pid != os.getpid():
             return
-        if isinstance(consumer.source, Lane):
+        if isinstance(consumer.source, Subscription):
             self._intake.cancel(consumer.source)
         else:
             consumer.source.on_change = None
@@ -225,11 +227,9 @@ class Channel(base.StdChannel):
         if (mailbox := self._declarations.mailbox(queue)) is not None:
             return self._from_mailbox(mailbox, needs_ack=not no_ack)
         if queue not in self._getters:
-            self._getters[queue] = self._cluster.join(queue)
+            self._getters[queue] = Getter(self._cluster, queue, self._ordering)
             self._declarations.note_consumer(queue)
-        while jobs := self._getters[queue].take(1, timeout_ms=100):
-            if (task := opened(self._cluster, jobs[0])) is None:
-                continue
+        while (task := self._getters[queue].get()) is not None:
             if not self._has_expired(queue, task.envelope, task.job.timestamp_ms):
                 return self._from_task(task, partial(_settle_now, task), needs_ack=not no_ack)
             _settle_now(task, "ack")
@@ -247,11 +247,18 @@ class Channel(base.StdChannel):
     def next_from_queues(self) -> Callable[[], None] | None:
         """Return a function that delivers the next task, if one has arrived and there is room for it."""
         _raise_failure(self._intake.failure)
+        if (resume := self._intake.next_decided()) is not None:
+            return resume
         while (found := self._intake.next_task()) is not None:
             lane, task = found
-            consumer, settle = self._consumers[lane.tag], partial(self._intake.finish, lane, task.job)
+            consumer, settle = self._consumers[lane.source.tag], partial(self._intake.finish, lane, task)
             if not self._has_expired(consumer.queue, task.envelope, task.job.timestamp_ms):
-                return partial(consumer.callback, self._from_task(task, settle, needs_ack=consumer.needs_ack))
+                message = self._from_task(task, settle, needs_ack=consumer.needs_ack)
+                if consumer.needs_ack:
+                    message.ticket = Ticket(
+                        self._intake, lane, task, partial(self._settle_one, message.delivery_tag)
+                    )
+                return partial(consumer.callback, message)
             settle("ack")
         return None
 
@@ -311,7 +318,7 @@ class Channel(base.StdChannel):
         self._settle(tags, "ack")
 
     def basic_reject(self, delivery_tag: int, *, requeue: bool = False) -> None:
-        # A requeued task counts as failed, so that one which kills each child ends as a dead letter.
+        # A requeued task backs off, so that it does not keep a worker spinning.
         self._settle([delivery_tag], "retry" if requeue else "reject")
 
     def basic_recover(self, *, requeue: bool = False) -> None:  # noqa: ARG002
@@ -321,8 +328,11 @@ class Channel(base.StdChannel):
         if self.connection is None:
             raise ClusterUnavailableError("the channel is closed, and its messages were handed back")
         for tag in tags:
-            if (settle := self._unacknowledged.pop(tag, None)) is not None:
-                settle(outcome)
+            self._settle_one(tag, outcome)
+
+    def _settle_one(self, tag: int, outcome: Outcome) -> None:
+        if (settle := self._unacknowledged.pop(tag, None)) is not None:
+            settle(outcome)
 
 
 def _send_within(timeout_s: float, send: Callable[[], None]) -> None:
@@ -335,7 +345,7 @@ def _send_within(timeout_s: float, send: Callable[[], None]) -> None:
 
 
 def _settle_now(task: Task, outcome: Outcome) -> None:
-    store_outcomes([(outcome, task.job)])
+    store_outcomes([(outcome, task)])
 
 
 def _settle_in(mailbox: Mailbox, letter: Letter, outcome: Outcome) -> None:

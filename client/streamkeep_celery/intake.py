@@ -1,70 +1,118 @@
-"""Takes tasks from work queues for one channel, and stores their outcomes.
+"""Takes tasks from work queues for one channel, lets them begin, and stores their outcomes.
 
-Celery's thread must never wait for the cluster, so each queue has a thread that takes and one that settles.
-Under gevent they are greenlets. `Prefetch` makes the decisions.
+Celery's thread must never wait for the cluster, so each topic has threads that take, mark and settle. Under
+gevent they are greenlets. `Prefetch` and `Marks` make the decisions.
 """
 
 from __future__ import annotations
 
+import itertools
 import logging
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 from typing import Literal, NamedTuple
 
 from streamkeep.blocking import Job, Jobs, QueueConsumer
 from streamkeep.errors import StreamkeepError
-from streamkeep_celery import envelopes
 from streamkeep_celery.cluster import Cluster
-from streamkeep_celery.envelopes import Envelope
+from streamkeep_celery.marks import Marks
+from streamkeep_celery.moving import Mover
 from streamkeep_celery.prefetch import SURPLUS_S, TURN_S, Prefetch
+from streamkeep_celery.sides import Ordering
+from streamkeep_celery.tasks import Outcome, Task, opened, store_outcomes
 
-Outcome = Literal["ack", "release", "retry", "reject"]
+Verdict = Literal["begin", "wait", "gone"]
 
 MAX_TAKE = 1_000
 GATHER_S = 0.02
 """While tasks are waiting, outcomes are gathered for this long, which saves the brokers much work."""
-REJECTED = "Celery has rejected the task; the worker's log says why"
+SURVEY_S = 5.0
+"""How often a channel looks for side topics that other workers have created."""
 
 _logger = logging.getLogger(__name__)
 
 
-class Task(NamedTuple):
-    job: Job[bytes, bytes]
-    envelope: Envelope
-    revoked_id: str | None = None
-    """The task's id, if a stored revocation covers it."""
+class Subscription:
+    """One of kombu's consumers. It has a lane for its queue's topic, and one for each side topic."""
+
+    def __init__(self, tag: str, queue: str, topic: str, position: int) -> None:
+        self.tag, self.queue, self.topic, self.position = tag, queue, topic, position
+        self.lanes: dict[str, Lane] = {}
+        """By the endings of their topics."""
+        self.is_active = True
+        self.joining = threading.Lock()
 
 
 class Lane:
-    """One consumer of a work queue. It stays in the queue until the tasks that Celery holds are settled."""
+    """The worker of one topic. It stays in the work queue until the tasks that Celery holds are settled."""
 
-    def __init__(self, tag: str, worker: QueueConsumer[bytes, bytes], lock: threading.RLock) -> None:
-        self.tag, self.worker = tag, worker
+    def __init__(
+        self, source: Subscription, worker: QueueConsumer[bytes, bytes], lock: threading.RLock
+    ) -> None:
+        self.source, self.worker = source, worker
         self.is_taking, self.is_open = True, True
-        self.unacknowledged = 0
-        self.outcomes: list[tuple[Outcome, Job[bytes, bytes]]] = []
+        self.is_asking = self.is_returning = False
+        """Tasks are on their way from the cluster, or back. Both at once would change their order."""
+        self.unacknowledged: dict[Task, bool] = {}
+        """The tasks that Celery holds, and whether each has begun and must not begin again."""
+        self.outcomes: list[tuple[Outcome, Task]] = []
         """What Celery has decided, and the settler has not seen yet."""
         self.unwanted: list[Task] = []
         """Tasks that Celery never got, and that are to be handed back."""
-        self.may_take, self.may_settle = threading.Condition(lock), threading.Condition(lock)
+        self.early_names: set[str] = set()
+        self.marks: Marks[Task] = Marks(lambda task: task.name in self.early_names)
+        self.may_take, self.may_settle, self.may_mark = (threading.Condition(lock) for _ in range(3))
         self.settler: threading.Thread | None = None
+        self.marker: threading.Thread | None = None
 
     @property
     def is_over(self) -> bool:
-        return not self.is_open or not (self.is_taking or self.unacknowledged)
+        """Leaving in the middle of a move would hand back tasks that have been copied."""
+        return not self.is_asking and not (self.is_open and (self.is_taking or self.unacknowledged))
+
+
+class Ticket(NamedTuple):
+    """What a message has, so that a worker can ask whether its task may begin."""
+
+    intake: Intake
+    lane: Lane
+    task: Task
+    settle: Callable[[Outcome], None]
+    """Gives the message an outcome, unless it has one."""
+
+    @property
+    def is_lost(self) -> bool:
+        return self.task.job.is_lost and self.task in self.lane.unacknowledged
+
+    def ask(self, *, is_early: bool, slots: int) -> Verdict:
+        """`is_early` means that the task has no `acks_late`, and `slots` is the size of the pool."""
+        return self.intake.ask(self.lane, self.task, is_early=is_early, slots=slots)
+
+    def wait(self) -> bool:
+        """Wait briefly for another verdict than "wait", and return whether there is one."""
+        return self.intake.wait(self.lane, self.task)
+
+    def when_decided(self, then: Callable[[], None]) -> None:
+        """Have the channel's thread call `then` once there is such a verdict."""
+        self.intake.when_decided(self.lane, self.task, then)
 
 
 class Intake:
-    """The lanes of one channel. `on_change` is called when `next_task` may have a task or a failure."""
+    """The lanes of one channel. `on_change` is called when there may be something to deliver or raise."""
 
-    def __init__(self, cluster: Cluster, on_change: Callable[[], None]) -> None:
+    def __init__(self, cluster: Cluster, ordering: Ordering, on_change: Callable[[], None]) -> None:
         self.failure: Exception | None = None
-        self._cluster, self._on_change = cluster, on_change
+        self._cluster, self._ordering, self._on_change = cluster, ordering, on_change
         self._lock = threading.RLock()  # Celery's signal handlers cancel consumers.
+        self._may_begin, self._may_survey = threading.Condition(self._lock), threading.Condition(self._lock)
         self._prefetch: Prefetch[Lane, Task] = Prefetch()
+        self._subscriptions: list[Subscription] = []
         self._lanes: list[Lane] = []
+        self._held_up: list[tuple[Lane, Task, Callable[[], None]]] = []
+        self._positions = itertools.count()
+        self._is_surveying = False
 
     # --- for the channel ---
 
@@ -74,65 +122,173 @@ class Intake:
             self._wake_takers()
         self._on_change()
 
-    def add(self, queue: str, tag: str) -> Lane:
-        lane = Lane(tag, self._cluster.join(queue), self._lock)
+    def add(self, queue: str, tag: str) -> Subscription:
+        source = Subscription(tag, queue, self._cluster.options.names.of_queue(queue), next(self._positions))
+        try:
+            self._join(source, "")
+            self._join_sides([source])
+        except BaseException:
+            self.cancel(source)
+            raise
         with self._lock:
-            self._prefetch.add_queue(lane)
-            self._lanes.append(lane)
-        self._start_thread(self._keep_taking, lane)
-        lane.settler = self._start_thread(self._keep_settling, lane)
-        return lane
+            self._subscriptions.append(source)
+            if not self._is_surveying:
+                self._is_surveying = True
+                self._start_thread(self._keep_surveying)
+        self._count_workers()
+        return source
 
-    def cancel(self, lane: Lane) -> None:
+    def cancel(self, source: Subscription) -> None:
         """Take no more tasks, and hand back those that Celery has not got."""
         with self._lock:
-            if not lane.is_taking:
+            if not source.is_active:
                 return
-            lane.is_taking = False
-            lane.unwanted += self._prefetch.remove_queue(lane)
-            lane.may_settle.notify()
+            source.is_active = False
+            self._subscriptions = [each for each in self._subscriptions if each is not source]
+            for lane in source.lanes.values():
+                lane.is_taking = False
+                lane.unwanted += self._prefetch.remove_queue(lane)
+                lane.may_settle.notify()
             self._wake_takers()
-        lane.worker.stop()
+            self._may_survey.notify()
+        for lane in source.lanes.values():
+            lane.worker.stop()
 
     def next_task(self) -> tuple[Lane, Task] | None:
         with self._lock:
-            while (found := self._prefetch.next_task()) is not None:
+            while (found := self._prefetch.next_task(time.monotonic())) is not None:
                 lane, task = found
-                lane.unacknowledged += 1
-                if not self._prefetch.limit:
+                lane.unacknowledged[task] = False
+                if not self._prefetch.limit or self._prefetch.is_ranked:
                     lane.may_take.notify()
                 if not task.job.is_lost:
                     return found
-                self.finish(lane, task.job, "release")  # Another worker may have it by now.
+                self.finish(lane, task, "release")  # Another worker may have it by now.
         return None
 
-    def finish(self, lane: Lane, job: Job[bytes, bytes], outcome: Outcome) -> None:
+    def next_decided(self) -> Callable[[], None] | None:
+        """Return a function that was passed to `when_decided`, if its time has come."""
+        if not self._held_up:
+            return None
         with self._lock:
-            lane.unacknowledged -= 1
+            for number, (lane, task, then) in enumerate(self._held_up):
+                if self._verdict(lane, task) != "wait":
+                    del self._held_up[number]
+                    return then
+        return None
+
+    def finish(self, lane: Lane, task: Task, outcome: Outcome) -> None:
+        with self._lock:
+            if lane.unacknowledged.pop(task, None) is None:
+                return  # `close` has been quicker.
+            lane.marks.remove(task)
             self._prefetch.finished(time.monotonic())
-            lane.outcomes.append((outcome, job))
+            lane.outcomes.append((outcome, task))
             if len(lane.outcomes) == 1:
                 lane.may_settle.notify()
         self._on_change()
 
     def close(self) -> None:
         """Store the last outcomes, hand back all other tasks, and leave the queues."""
-        lanes = list(self._lanes)
-        for lane in lanes:
-            self.cancel(lane)
-            with self._lock:
+        for source in list(self._subscriptions):
+            self.cancel(source)
+        with self._lock:
+            lanes = list(self._lanes)
+            for lane in lanes:
+                for task in [task for task, has_begun in lane.unacknowledged.items() if has_begun]:
+                    self.finish(lane, task, "ack")
                 lane.is_open = False
                 lane.may_settle.notify()
+            self._may_begin.notify_all()
         for lane in lanes:
             if lane.settler is not None:
                 lane.settler.join()
 
-    # --- the threads ---
+    # --- for tickets ---
 
-    def _start_thread(self, work: Callable[[Lane], None], lane: Lane) -> threading.Thread:
+    def ask(self, lane: Lane, task: Task, *, is_early: bool, slots: int) -> Verdict:
+        with self._lock:
+            if is_early and task.name:
+                lane.early_names.add(task.name)
+            verdict, now_s = self._verdict(lane, task, is_early=is_early), time.monotonic()
+            if not is_early or verdict == "gone":
+                return verdict
+            if verdict == "begin":
+                lane.marks.begin(task, slots, now_s)
+                lane.unacknowledged[task] = True
+            if lane.marker is None:
+                lane.marker = self._start_thread(partial(self._keep_marking, lane))
+            if verdict == "wait" or lane.marks.is_running_low(now_s):
+                lane.may_mark.notify()
+            return verdict
+
+    def wait(self, lane: Lane, task: Task) -> bool:
+        with self._lock:
+            return self._may_begin.wait_for(lambda: self._verdict(lane, task) != "wait", TURN_S)
+
+    def when_decided(self, lane: Lane, task: Task, then: Callable[[], None]) -> None:
+        with self._lock:
+            self._held_up.append((lane, task, then))
+        self._on_change()
+
+    def _verdict(self, lane: Lane, task: Task, *, is_early: bool = False) -> Verdict:
+        if not lane.is_open or task not in lane.unacknowledged or task.job.is_lost:
+            return "gone"
+        if is_early:
+            lane.marks.need(task)
+        return "begin" if task.job.is_confirmed and not lane.marks.is_missing(task) else "wait"
+
+    # --- joining ---
+
+    def _join(self, source: Subscription, ending: str) -> None:
+        """Give the subscription a lane for the topic with this ending, unless it has one."""
+        with source.joining:
+            if ending in source.lanes:
+                return
+            lane = Lane(source, self._cluster.join(source.queue, ending), self._lock)
+            mover = (
+                None
+                if ending
+                else Mover(self._cluster, source.topic, self._ordering, partial(self._join, source))
+            )
+            with self._lock:
+                if source.is_active:
+                    source.lanes[ending] = lane
+                    self._lanes.append(lane)
+                    self._prefetch.add_queue(lane, self._ordering.rank(source.queue, source.position, ending))
+                    self._start_thread(partial(self._keep_taking, lane, mover))
+                    lane.settler = self._start_thread(partial(self._keep_settling, lane))
+                    return
+            lane.worker.close()
+
+    def _join_sides(self, sources: list[Subscription]) -> None:
+        endings = self._cluster.topics.sides([each.topic for each in sources])
+        for source in sources:
+            for ending in endings[source.topic]:
+                self._join(source, ending)
+
+    def _count_workers(self) -> None:
+        if self._prefetch.is_ranked:
+            crews = [self._cluster.workforce.of(each.topic) for each in list(self._subscriptions)]
+            self._prefetch.is_alone = all(each is not None and each.size == 1 for each in crews)
+
+    def _keep_surveying(self) -> None:
+        while True:
+            with self._lock:
+                if self._may_survey.wait_for(lambda: not self._subscriptions, SURVEY_S):
+                    self._is_surveying = False
+                    return
+                sources = list(self._subscriptions)
+            try:
+                self._join_sides(sources)
+            except StreamkeepError as error:  # Failing would hand back the tasks that are running.
+                _logger.warning("cannot look for tasks with priorities or far ETAs, will retry: %s", error)
+            self._count_workers()
+
+    def _start_thread(self, work: Callable[[], None]) -> threading.Thread:
         def run() -> None:
             try:
-                work(lane)
+                work()
             except Exception as error:  # The channel raises it in Celery's thread.
                 self.failure = error
                 self._on_change()
@@ -141,21 +297,54 @@ class Intake:
         thread.start()
         return thread
 
-    def _keep_taking(self, lane: Lane) -> None:
+    # --- taking ---
+
+    def _keep_taking(self, lane: Lane, mover: Mover | None) -> None:
+        moved = 0
         while count := self._wait_for_room(lane):
             try:
-                jobs = lane.worker.take(min(count, MAX_TAKE), timeout_ms=1_000)
+                # Moved tasks take no room, and an urgent one may be behind a long run of them.
+                moved = self._take(lane, min(count + 2 * moved, MAX_TAKE), mover)
             except StreamkeepError:
                 if lane.is_taking:
                     raise
-                return
-            tasks = [task for job in jobs if (task := self._open_patiently(lane, job)) is not None]
-            with self._lock:
-                if lane.is_taking:
-                    self._prefetch.arrived(lane, tasks, time.monotonic())
-                else:
-                    lane.unwanted += tasks
+            finally:
+                with self._lock:
+                    lane.is_asking = False
+                    if not lane.is_taking:
+                        lane.may_settle.notify()
             self._on_change()
+
+    def _wait_for_room(self, lane: Lane) -> int:
+        """Return how many tasks to take, or 0 once the lane is cancelled."""
+        with self._lock:
+            while lane.is_taking:
+                if not lane.is_returning and (count := self._prefetch.wanted(lane, time.monotonic())):
+                    lane.is_asking = True
+                    return count
+                lane.may_take.wait(TURN_S)
+        return 0
+
+    def _take(self, lane: Lane, count: int, mover: Mover | None) -> int:
+        """Take up to `count` tasks, and return how many of them were moved to side topics."""
+        jobs = lane.worker.take(count, timeout_ms=1_000)
+        taken = [task for job in jobs if (task := self._open_patiently(lane, job)) is not None]
+        tasks, last_offsets = mover.sort(taken) if mover is not None and lane.is_taking else (taken, {})
+        if last_offsets:
+            self._count_workers()
+        with self._lock:
+            if not lane.is_taking:
+                lane.unwanted += tasks
+                return 0
+            now_s = time.monotonic()
+            for ending, offset in last_offsets.items():
+                self._prefetch.expect(lane.source.lanes[ending], offset, now_s)
+            highest = max(jobs.offsets, default=-1)
+            self._prefetch.arrived(lane, tasks, now_s, has_more=jobs.has_more, offset=highest)
+            lane.marks.add(tasks)
+            if lane.marks.is_running_low(now_s):
+                lane.may_mark.notify()
+        return len(taken) - len(tasks)
 
     def _open_patiently(self, lane: Lane, job: Job[bytes, bytes]) -> Task | None:
         """Wait out an outage of the revocations. Failing would hand back the tasks that are running."""
@@ -169,14 +358,39 @@ class Intake:
                 time.sleep(1)
         return Task(job, {})  # It is only handed back.
 
-    def _wait_for_room(self, lane: Lane) -> int:
-        """Return how many tasks to take, or 0 once the lane is cancelled."""
+    def _wake_takers(self) -> None:
+        for lane in self._lanes:
+            lane.may_take.notify()
+
+    # --- marking ---
+
+    def _keep_marking(self, lane: Lane) -> None:
+        while (change := self._wait_for_marks(lane)) is not None:
+            (tasks, is_started), asked_s = change, time.monotonic()
+            try:
+                Jobs.of(task.job for task in tasks).mark(is_started=is_started)
+            except StreamkeepError:
+                if not lane.is_over:
+                    raise
+                return
+            if is_started:
+                with self._lock:
+                    lane.marks.stored(tasks, asked_s, time.monotonic())
+                    self._may_begin.notify_all()
+                self._on_change()
+
+    def _wait_for_marks(self, lane: Lane) -> tuple[list[Task], bool] | None:
+        """Return the next tasks to mark (True) or to unmark (False), or None once the lane is over."""
         with self._lock:
-            while lane.is_taking:
-                if count := self._prefetch.wanted(lane, time.monotonic()):
-                    return count
-                lane.may_take.wait(TURN_S)
-        return 0
+            while not lane.is_over:
+                if tasks := lane.marks.to_unmark(now_s := time.monotonic()):
+                    return tasks, False
+                if tasks := lane.marks.to_mark(now_s):
+                    return tasks, True
+                lane.may_mark.wait(lane.marks.check_after_s)
+        return None
+
+    # --- settling ---
 
     def _keep_settling(self, lane: Lane) -> None:
         try:
@@ -186,6 +400,7 @@ class Intake:
             lane.worker.close()  # This hands back the tasks that have no outcome.
             with self._lock:
                 self._lanes.remove(lane)
+                lane.may_mark.notify()
 
     def _settle_next(self, lane: Lane) -> bool:
         """Wait for outcomes, and store them. Returns whether they were the last."""
@@ -195,43 +410,17 @@ class Intake:
             if lane.outcomes and self._prefetch.waiting(lane) > len(lane.outcomes):
                 lane.may_settle.wait(GATHER_S)
             outcomes, lane.outcomes = lane.outcomes, []
-            unwanted, lane.unwanted = lane.unwanted + self._prefetch.surplus(lane, time.monotonic()), []
-            is_over = lane.is_over
-        store_outcomes([*outcomes, *(("release", task.job) for task in unwanted)])
+            unwanted, lane.unwanted = lane.unwanted, []
+            if not lane.is_asking:
+                unwanted += self._prefetch.surplus(lane, time.monotonic())
+            for task in unwanted:
+                lane.marks.remove(task)
+            is_over, lane.is_returning = lane.is_over, bool(unwanted)
+        store_outcomes([*outcomes, *(("release", task) for task in unwanted)])
         with self._lock:
+            lane.is_returning = False
             self._prefetch.settled(len(outcomes), time.monotonic())
             self._wake_takers()
+        if self._held_up or self._prefetch.is_ranked:
+            self._on_change()  # Nothing else announces a confirmed or lost session, or the end of a wait.
         return is_over
-
-    def _wake_takers(self) -> None:
-        for lane in self._lanes:
-            lane.may_take.notify()
-
-
-def opened(cluster: Cluster, job: Job[bytes, bytes]) -> Task | None:
-    """Return the job's task. A record that is no message becomes a dead letter instead."""
-    try:
-        envelope = envelopes.decode(job.value)
-    except ValueError as error:
-        with suppress(StreamkeepError):  # The SDK logs that, and keeps trying.
-            job.reject(str(error))
-        return None
-    envelope["properties"]["delivery_info"]["redelivered"] = job.delivery_count > 1
-    fields = envelopes.task_fields(envelope)
-    if fields.get("eta") and cluster.revocations.cover(fields, job.timestamp_ms):
-        return Task(job, envelope, str(fields.get("id")))
-    return Task(job, envelope)
-
-
-def store_outcomes(outcomes: list[tuple[Outcome, Job[bytes, bytes]]]) -> None:
-    """Report the jobs of one queue that have the same outcome together, and wait until that is stored."""
-    for outcome in sorted({outcome for outcome, _ in outcomes}):
-        jobs = Jobs.of(job for each, job in outcomes if each == outcome)
-        try:
-            if outcome == "reject":
-                jobs.reject(REJECTED)
-            else:
-                getattr(jobs, outcome)()
-        except StreamkeepError as error:
-            if outcome != "release":
-                _logger.warning("up to %d tasks of '%s' may run again: %s", len(jobs), jobs[0].topic, error)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import logging
-from functools import cache
+from datetime import UTC, datetime
 
 from kombu.serialization import loads
 
-from streamkeep_celery import envelopes
+from streamkeep_celery import envelopes, sides
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.envelopes import Envelope
 from streamkeep_celery.errors import UnroutableError
@@ -18,15 +17,11 @@ from streamkeep_celery.routes import builtin_topic, is_command, is_for_results
 EVENT_BINDINGS_AGE_S = 1.0
 """An event is routed by bindings that are this old. Other messages look them up."""
 
-_logger = logging.getLogger(__name__)
-
 
 def publish(
     cluster: Cluster, envelope: Envelope, exchange: str, routing_key: str, *, is_mandatory: bool
 ) -> None:
     """Return once the message is stored, unless it is an event or an answer to a command."""
-    if envelope["properties"].get("priority"):
-        warn_of_priorities()
     is_task = envelopes.is_task(envelope)
     if not exchange:
         _send_by_name(cluster, envelope, routing_key)
@@ -69,18 +64,15 @@ def _send_by_bindings(cluster: Cluster, envelope: Envelope, exchange: str, routi
 
 def _send_to_queue(cluster: Cluster, envelope: Envelope, queue: str) -> None:
     value = envelopes.encode(envelopes.with_ttl(envelope, cluster.bindings.ttls_ms.get(queue)))
-    cluster.topics.send_to_queue(queue, value, envelopes.eta_of(envelope))
+    if (due := envelopes.eta_of(envelope)) is not None and sides.is_far(due, datetime.now(UTC)):
+        # Without a due time, the task reaches a worker at once, and that moves it to a side topic. An older
+        # worker would keep it in memory instead.
+        crew = cluster.workforce.of(cluster.options.names.of_queue(queue))
+        due = due if crew is not None and crew.has_older else None
+    cluster.topics.send_to_queue(queue, value, due)
 
 
 def _own_command(envelope: Envelope) -> object:
     """Return the command that this process has just serialized. Nothing that was received comes here."""
     content_type = envelope["content-type"]
     return loads(envelope["body"], content_type, envelope["content-encoding"], accept=[content_type])
-
-
-@cache
-def warn_of_priorities() -> None:
-    _logger.warning(
-        "priorities are ignored, because Streamkeep's queues have none; route urgent tasks to a queue with "
-        "workers of its own"
-    )

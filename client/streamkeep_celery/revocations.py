@@ -1,7 +1,7 @@
 """Which tasks are revoked, by the records of the topic for revocations. This module performs no I/O.
 
 Celery's workers remember a revocation for hours, and only while one of them runs. That is not enough for a
-task that stays in the log until its ETA, so revocations are stored too. A record's key names what is revoked.
+task that waits in the log through a deployment, so they are stored too. A record's key names what is revoked.
 """
 
 from __future__ import annotations

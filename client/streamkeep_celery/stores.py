@@ -200,7 +200,7 @@ def _parsed(key: bytes | None) -> object:
 
 
 class StoredRevocations(_Copy):
-    """The revocations of the last year. A worker reads them when it gets its first task with an ETA."""
+    """The revocations of the last year. A worker reads them when it gets its first task."""
 
     def __init__(self, client: Client, topics: Topics) -> None:
         super().__init__(client, topics, OwnTopic.REVOKED)

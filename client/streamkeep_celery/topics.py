@@ -5,14 +5,14 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from kombu.exceptions import OperationalError
 
-from streamkeep.blocking import Admin, Client, Deliveries, Delivery, Producer
+from streamkeep.blocking import Admin, AtTime, Client, Consumer, Deliveries, Delivery, Job, Producer
 from streamkeep.errors import (
     AuthorizationFailedError,
     BatchTooLargeError,
@@ -28,6 +28,7 @@ from streamkeep.errors import (
 from streamkeep_celery.errors import MessageTooLargeError, RefusedError
 from streamkeep_celery.letters import EXCHANGE_HEADER, PIECE_HEADER, cut
 from streamkeep_celery.names import Names, OwnTopic, creation_command
+from streamkeep_celery.sides import ENDINGS
 
 T = TypeVar("T")
 
@@ -40,11 +41,18 @@ COUNT_POLLS, COUNT_POLL_S = 60, 0.05
 _logger = logging.getLogger(__name__)
 
 
+class _Counts(NamedTuple):
+    due: int
+    waiting: int
+    """The tasks that no worker holds, whether or not they are due."""
+    workers: int
+
+
 class Topics:
     """The topics under one prefix. Its methods raise the SDK's errors, and any thread may call them."""
 
     def __init__(self, client: Client, names: Names, producer_options: dict[str, Any]) -> None:
-        self._names = names
+        self._client, self._names = client, names
         self._admin = Admin(client)
         self._producer = Producer(client, **producer_options)
         self._compressing = Producer(client, **{**producer_options, "compression": "zstd"})
@@ -81,6 +89,30 @@ class Topics:
                 f"'{topic}' ({error.message}). Keep the data in a database or a bucket, and pass its key "
                 "instead; in a chain or a chord, let the earlier tasks return such keys"
             ) from error
+
+    def store_copies(
+        self, topic: str, jobs: Sequence[Job[bytes, bytes]], due: Sequence[datetime | None]
+    ) -> int:
+        """Store the jobs' values and timestamps under their ids as keys, and return the last offset."""
+        is_large = any(len(job.value or b"") > LARGE_BYTES for job in jobs)
+        (producer := self._compressing if is_large else self._producer).start()
+        deliveries = producer.send_many(
+            topic,
+            [job.value for job in jobs],
+            keys=[job.id.encode() for job in jobs],
+            timestamps_ms=[job.timestamp_ms for job in jobs],
+            partition=0,
+            due=due if any(due) else None,
+        )
+        _wait_for(deliveries)
+        return deliveries[-1].result().offset
+
+    def find_keys(self, topic: str, keys: set[bytes], *, since_ms: int) -> set[bytes]:
+        """Return those of the keys that `store_copies` has stored for jobs with timestamps since then."""
+        with Consumer(self._client, reset="earliest") as consumer:
+            consumer.assign([(topic, 0)], start=AtTime(since_ms))
+            records = consumer.records(until=consumer.end_offsets([(topic, 0)]))
+            return {record.key for record in records if record.key is not None and record.key in keys}
 
     def send_records(self, own: OwnTopic, records: Mapping[bytes, bytes | None]) -> None:
         """Return once the records, which are given by their keys, are stored."""
@@ -144,9 +176,9 @@ class Topics:
 
     # --- creating ---
 
-    def with_queue(self, queue: str, use: Callable[[str], T]) -> T:
-        """Call `use` with the name of a queue's topic, and again after creating that if it is missing."""
-        topic = self._names.of_queue(queue)
+    def with_queue(self, queue: str, use: Callable[[str], T], ending: str = "") -> T:
+        """Call `use` with a queue's topic or side topic, and again after creating that if it is missing."""
+        topic = self._names.of_queue(queue) + ending
         with suppress(UnknownTopicError):
             return use(topic)
         self._create({topic: {"retain_for": topic}})
@@ -196,15 +228,29 @@ class Topics:
 
     # --- counting and purging ---
 
+    def sides(self, topics: Sequence[str]) -> dict[str, list[str]]:
+        """Return the endings of each topic's side topics, in the order of their ranks."""
+        existing = {each.name for each in self._admin.list_topics()}
+        return {topic: [each for each in ENDINGS if topic + each in existing] for topic in topics}
+
+    def _sides_of(self, topic: str) -> list[str]:
+        return [topic + ending for ending in self.sides([topic])[topic]]
+
     def count(self, queue: str) -> tuple[int, int]:
-        """Return how many tasks wait in a queue, and how many workers it has. Raises UnknownTopicError."""
+        """Return the numbers of a queue's due tasks and of its workers. Raises UnknownTopicError."""
         topic = self._names.of_queue(queue)
+        counts = [self._count(each) for each in (topic, *self._sides_of(topic))]
+        return sum(each.due for each in counts), counts[0].workers
+
+    def _count(self, topic: str) -> _Counts:
         self._wait_until_counted(topic)
         try:
             info = self._admin.describe_queue(topic)
         except UnknownGroupError:
-            return self._stored_records(topic), 0
-        return info.backlog + info.waiting + info.blocked, len(info.members)
+            return _Counts(stored := self._stored_records(topic), stored, 0)
+        untaken = info.backlog + info.blocked
+        overdue = info.overdue if info.HasField("overdue") else info.waiting
+        return _Counts(untaken + overdue, untaken + info.waiting, len(info.members))
 
     def _stored_records(self, topic: str) -> int:
         starts, ends = (
@@ -215,12 +261,16 @@ class Topics:
     def purge(self, queue: str) -> int:
         """Delete a queue's tasks, and return how many were waiting."""
         topic = self._names.of_queue(queue)
+        count = self._purge(topic)  # Tasks move only from here to the side topics, so these go last.
+        return count + sum(map(self._purge, self._sides_of(topic)))
+
+    def _purge(self, topic: str) -> int:
         try:
             partitions = self._admin.describe_topic(topic).partitions
         except UnknownTopicError:
             self._check_not_hidden(topic)
             return 0
-        waiting, _workers = self.count(queue)
+        waiting = self._count(topic).waiting
         # For a moment, the queue's broker still counts the tasks that an earlier purge has deleted.
         count = min(waiting, self._stored_records(topic))
         self._admin.delete_records({(topic, each.partition): -1 for each in partitions}).values_or_raise()
@@ -246,6 +296,11 @@ class Topics:
         A queue is new until it gets its first task.
         """
         topic = self._names.of_queue(queue)
+        if not self._delete_if_unused(topic, only_if_new=only_if_new):
+            return False
+        return all(self._delete_if_unused(each, only_if_new=only_if_new) for each in self._sides_of(topic))
+
+    def _delete_if_unused(self, topic: str, *, only_if_new: bool) -> bool:
         try:
             info = self._admin.describe_queue(topic)
         except UnknownGroupError:

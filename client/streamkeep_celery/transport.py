@@ -17,13 +17,14 @@ from streamkeep_celery.doorbell import Doorbell
 from streamkeep_celery.errors import ClusterUnavailableError, as_kombu_errors
 from streamkeep_celery.options import DEFAULT_PORT, Options
 from streamkeep_celery.routes import EXCHANGE_TYPES
+from streamkeep_celery.sides import Ordering
 
 
 class Connection:
     """The channels whose messages one thread delivers. Its sockets are those of the shared `Cluster`."""
 
-    def __init__(self, client: Any, cluster: Cluster) -> None:
-        self.client, self.cluster = client, cluster
+    def __init__(self, client: Any, cluster: Cluster, ordering: Ordering) -> None:
+        self.client, self.cluster, self.ordering = client, cluster, ordering
         self.declarations, self.doorbell = Declarations(cluster), Doorbell()
         self.channels: list[Channel] = []
         self._hub: Any = None
@@ -88,9 +89,10 @@ class Transport(base.Transport):
 
     @as_kombu_errors()
     def establish_connection(self) -> Connection:
+        ordering = Ordering.of(self.client.transport_options)
         cluster = Cluster.of(Options.of(self.client))
         cluster.check_connection(self.client.connect_timeout)
-        return Connection(self.client, cluster)
+        return Connection(self.client, cluster, ordering)
 
     def verify_connection(self, connection: Connection) -> bool:
         """The SDK reconnects by itself. Only a forked child needs a new connection."""

@@ -1,6 +1,5 @@
 """The transport as kombu's own classes use it, on a cluster in this process."""
 
-import logging
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -10,7 +9,6 @@ from kombu.exceptions import ChannelError, ContentDisallowed, OperationalError
 from streamkeep.blocking import Admin, Jobs, Producer, QueueConsumer
 from streamkeep.testing import Cluster
 from streamkeep_celery.cluster import close_clusters
-from streamkeep_celery.publishing import warn_of_priorities
 from tests.support.celery_workers import url_of
 from tests.support.documents import TIMEOUT_S
 from tests.support.ports import reserve_address
@@ -178,15 +176,6 @@ def test_purge_does_not_count_the_tasks_that_an_earlier_purge_has_deleted(connec
         for number in range(count):
             send(connection, number)
         assert JOBS(connection).purge() == count
-
-
-def test_priorities_are_ignored_with_one_warning(connection, caplog):
-    warn_of_priorities.cache_clear()
-    for number in range(3):
-        send(connection, number, priority=number)
-    assert receive(connection, consume(connection)[1], 3) == [0, 1, 2]
-    warnings = [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
-    assert len(warnings) == 1 and "priorities are ignored" in warnings[0]
 
 
 def test_an_absent_cluster_is_an_error_that_kombu_retries():

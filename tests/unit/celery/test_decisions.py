@@ -132,15 +132,15 @@ def test_slow_tasks_are_not_taken_ahead_and_quick_ones_are_handed_back_when_a_sl
     for number in range(10):
         assert prefetch.wanted("q", number) == 1
         prefetch.arrived("q", [number], number)
-        assert prefetch.next_task() == ("q", number) and prefetch.wanted("q", number) == 0
+        assert prefetch.next_task(0) == ("q", number) and prefetch.wanted("q", number) == 0
         finish(prefetch, number + 0.5)
     for _ in range(10):
         prefetch.arrived("q", ["quick"], 20)
-        prefetch.next_task()
+        prefetch.next_task(0)
         finish(prefetch, 20)
     assert prefetch.wanted("q", 20) == 11
     prefetch.arrived("q", list(range(11)), 20)
-    assert prefetch.next_task() == ("q", 0) and prefetch.next_task() is None
+    assert prefetch.next_task(0) == ("q", 0) and prefetch.next_task(0) is None
     assert prefetch.surplus("q", 20 + 2 * AHEAD_S) == []
     assert prefetch.surplus("q", 20 + SURPLUS_S) == list(range(1, 11))
     assert prefetch.wanted("q", 20 + SURPLUS_S) == 0
@@ -149,7 +149,7 @@ def test_slow_tasks_are_not_taken_ahead_and_quick_ones_are_handed_back_when_a_sl
 def test_a_queue_whose_task_was_handed_back_gets_the_next_free_place():
     prefetch = prefetch_of(1, "near", "far")
     prefetch.arrived("near", ["long"], 0)
-    prefetch.next_task()
+    prefetch.next_task(0)
     prefetch.arrived("far", ["late"], 0)
     assert prefetch.surplus("far", SURPLUS_S) == ["late"]
     finish(prefetch, 10)
@@ -167,7 +167,7 @@ def test_celery_never_holds_more_than_its_prefetch_count_and_no_task_vanishes(se
         queue = rng.choice("abc")
         count = rng.randint(0, prefetch.wanted(queue, now_s))
         prefetch.arrived(queue, list(range(taken, taken := taken + count)), now_s)
-        while found := prefetch.next_task():
+        while found := prefetch.next_task(0):
             gone.append(found[1])
             held += 1
         assert held <= prefetch.limit

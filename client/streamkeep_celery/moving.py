@@ -1,0 +1,118 @@
+"""Moves tasks from a queue's topic to its side topics, which `sides.py` explains.
+
+A move stores a copy, and then acknowledges the original. The copy's key is the original's id, so a worker
+that gets the original again can tell whether its predecessor had got that far.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from kombu.exceptions import OperationalError
+
+from streamkeep.errors import StreamkeepError
+from streamkeep_celery import envelopes, sides
+from streamkeep_celery.cluster import Cluster
+from streamkeep_celery.errors import RefusedError
+from streamkeep_celery.tasks import Outcome, Task, store_outcomes
+
+ALMOST_DUE = timedelta(minutes=1)
+"""A task that is due this soon waits in Celery. So does one that has slept, whatever the clocks say."""
+REFUSAL_LASTS_S = 60.0
+
+_logger = logging.getLogger(__name__)
+
+
+class Sorted(NamedTuple):
+    staying: list[Task]
+    last_offsets: dict[str, int]
+    """The offset of the last copy that is due at once, by the ending of its topic."""
+
+
+class Mover:
+    """Sorts the tasks of one queue. `join` makes the caller a worker of the side topic with that ending."""
+
+    def __init__(
+        self, cluster: Cluster, topic: str, ordering: sides.Ordering, join: Callable[[str], object]
+    ) -> None:
+        self._cluster, self._topic, self._ordering, self._join = cluster, topic, ordering, join
+        self._usual_ending = ordering.ending_for_priority(0)
+        self._refused_until_s: dict[str, float] = {}
+
+    def sort(self, tasks: list[Task]) -> Sorted:
+        leaving: defaultdict[str, list[Task]] = defaultdict(list)
+        for task in tasks:
+            if (ending := self._destination(task)) is not None:
+                leaving[ending].append(task)
+        outcomes: dict[Task, Outcome] = {}
+        last_offsets = {}
+        for ending, group in leaving.items():
+            try:
+                if (offset := self._copy(group, ending)) is not None:
+                    last_offsets[ending] = offset
+                outcomes |= {task: "ack" if task.job.is_confirmed else "retry" for task in group}
+            except (StreamkeepError, OperationalError, ValueError) as error:
+                if not self._is_refusal(ending, error):
+                    outcomes |= dict.fromkeys(group, "retry")  # The next attempt looks for the copies.
+        store_outcomes([(outcome, task) for task, outcome in outcomes.items()])
+        return Sorted([task for task in tasks if task not in outcomes], last_offsets)
+
+    def _destination(self, task: Task) -> str | None:
+        """Return the ending of the topic that gets a copy of the task, or None if it is to run from here."""
+        if task.revoked_id is None and (eta := _far_eta(task)) is not None:
+            ending = sides.ending_for_eta(eta, _sent(task))
+            # In its own topic, a copy with a due time at least takes no worker's memory.
+            return next((each for each in (ending, "") if self._is_open(each)), None)
+        priority = task.envelope["properties"].get("priority")
+        ending = self._ordering.ending_for_priority(priority) if priority else self._usual_ending
+        return ending if ending and self._is_open(ending) else None
+
+    def _is_open(self, ending: str) -> bool:
+        if time.monotonic() < self._refused_until_s.get(ending, float("-inf")):
+            return False
+        if not ending:
+            return True
+        crew = self._cluster.workforce.of(self._topic)
+        return crew is not None and not crew.has_older and sides.can_have_sides(self._topic)
+
+    def _copy(self, tasks: list[Task], ending: str) -> int | None:
+        """Store the missing copies. Returns the last one's offset if that is due at once."""
+        topics, topic = self._cluster.topics, self._topic + ending
+        if ending:
+            self._join(ending)  # No task may go where this worker cannot follow.
+        if again := [task.job for task in tasks if task.job.delivery_count > 1]:
+            keys = {job.id.encode() for job in again}
+            copied = topics.find_keys(topic, keys, since_ms=min(job.timestamp_ms for job in again))
+            tasks = [task for task in tasks if task.job.id.encode() not in copied]
+        if not (tasks := [task for task in tasks if task.job.is_confirmed]):
+            return None
+        due = [_far_eta(task) for task in tasks]
+        offset = topics.store_copies(topic, [task.job for task in tasks], due)
+        return None if any(due) else offset
+
+    def _is_refusal(self, ending: str, error: Exception) -> bool:
+        """Log why no copies were confirmed, and return whether it is sure that trying again will not help."""
+        topic = self._topic + ending
+        if isinstance(error, RefusedError | ValueError) or not getattr(error, "retriable", True):
+            self._refused_until_s[ending] = time.monotonic() + REFUSAL_LASTS_S
+            _logger.error(
+                "tasks cannot wait in '%s', so this worker takes them out of turn: %s", topic, error
+            )
+            return True
+        _logger.warning("tasks could not be moved to '%s', and will be tried again: %s", topic, error)
+        return False
+
+
+def _sent(task: Task) -> datetime:
+    return datetime.fromtimestamp(task.job.timestamp_ms / 1_000, UTC)
+
+
+def _far_eta(task: Task) -> datetime | None:
+    if not task.name or (eta := envelopes.eta_of(task.envelope)) is None:
+        return None
+    return eta if sides.is_far(eta, _sent(task)) and eta - datetime.now(UTC) > ALMOST_DUE else None
