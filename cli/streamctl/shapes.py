@@ -410,6 +410,7 @@ _BACKUP_SHAPES: Mapping[str, Shape] = {
     },
     "backup restore": {
         "is_from_manifests": "flag",
+        "has_later_uploads": "flag",
         "defaults": {"<setting>": "text"},
         "restored_users": ["text"],
         "predecessor": "text",

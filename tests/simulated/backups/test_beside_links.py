@@ -90,7 +90,7 @@ async def test_saved_records_are_backed_up_even_if_the_bucket_comes_later(world)
     await world.operate(fail_over, config)
     await world.operate(failback, config)
     assert (await world.back_up()).topics == ["t.diverged"]
-    assert (await world.west.admin.enable_tier(world.bucket.url)).topics == ["t.diverged"]
+    assert "t.diverged" in (await world.west.admin.enable_tier(world.bucket.url)).topics
 
 
 @in_two_regions

@@ -41,11 +41,7 @@ def test_every_verdict_says_that_a_mirror_is_not_tiered_until_it_is(is_turned_of
     async def story(world):
         config = await mirror_of_a_tiered_topic(world, **{"tier": "off"} if is_turned_off else {})
         assert said(await world.west.admin.describe_mirror(config.name)) == ["tier-ends t"]
-        assert said(await world.operate(drill, config, dry_run=True)) == [
-            "tier-ends t",
-            "defaults-differ tier",
-        ]
-        for operation in (switchover, fail_over):
+        for operation in (drill, switchover, fail_over):
             assert said(await world.operate(operation, config, dry_run=True)) == ["tier-ends t"]
         await world.enable_tier(world.west)
         await world.sleep(10)

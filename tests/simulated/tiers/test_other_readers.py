@@ -80,11 +80,11 @@ def test_a_queue_finishes_after_a_repair_and_accounts_for_the_jobs_that_were_giv
     play(scene)
 
 
-def test_a_topic_is_described_as_tiered_after_its_setting_is_removed():
+def test_a_topic_is_described_as_tiered_after_its_uploads_are_turned_off():
     async def scene(world):
         await offloaded(world, 10)
-        await world.admin.alter_topic_settings(T, unset=["tier"])
-        await world.admin.create_topic("local", partitions=1)
+        await world.admin.alter_topic_settings(T, set={"tier": "off"})
+        await world.admin.create_topic("local", partitions=1, settings={"tier": "off"})
         assert [each.is_tiered for each in await world.admin.describe_topics([T, "local"])] == [True, False]
 
     play(scene)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import sys
 import time
 from contextlib import suppress
@@ -138,6 +139,9 @@ async def replace_machine(site, *, is_first_loss):
         await eventually(lambda: site.run("streamctl topic describe __schemas"))
         for name in ("backup", "copy", "prune"):
             assert await site.fire(1, name), f"the empty cluster's {name} has failed"
+        # The lost cluster had been restored only just before, as a rehearsal would have been.
+        refusal = await site.run(f"! {restore} 2>&1")
+        restore += " --from s3://archive/prod/" + re.search(r"the one in (\S+)/ may be", refusal)[1]
     start_s = time.perf_counter()
     await site.run(restore)
     print(f"`{restore}` took {time.perf_counter() - start_s:.0f} s")

@@ -2,7 +2,7 @@
 
 from tests.trials.size.applications import run_program
 from tests.trials.size.servers import default_cluster, kafka_bootstrap, scrape
-from tests.trials.size.trial import SMALL, poll
+from tests.trials.size.trial import poll
 
 MIB = 2**20
 CACHE_MIB = 256
@@ -16,10 +16,8 @@ async def backup(trial):
     async with trial.serving(old) as admin:
         await admin.create_topic(data.topic, partitions=1)
         await data.write(old.bootstrap)
-        await admin.enable_tier(bucket)
         async with trial.operation("tier=on, backup", data):
-            for topic in (data.topic, SMALL):
-                await admin.alter_topic_settings(topic, set={"tier": "on"})
+            await admin.enable_tier(bucket)
             await trial.streamctl(old, "backup", "create")
         for name in ("backup copy", "backup copy, repeated"):
             async with trial.operation(name, data):

@@ -42,6 +42,7 @@ from streamkeep_common.findings import Finding, Severity, listed, messages
 from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_proto.v1.settings_pb2 import FROM_CLUSTER
 
 _PARTITIONS: Final = 2
 _CLEAN_UP_S: Final = 3.0
@@ -133,6 +134,8 @@ async def _different_defaults(source: Client, destination: Client) -> list[Findi
         theirs, ours = [await admin_of(each).describe_topic_settings() for each in (source, destination)]
     except AuthorizationFailedError:
         return [codes.DEFAULTS_UNKNOWN()]
+    if FROM_CLUSTER not in (theirs["tier"].source, ours["tier"].source):
+        del theirs["tier"]  # It only shows who has a bucket, and each topic's finding says what that means.
     return [
         codes.DEFAULTS_DIFFER(item=name, theirs=each.value, ours=ours[name].value)
         for name, each in theirs.items()

@@ -2,6 +2,7 @@
 
 import shutil
 from dataclasses import replace
+from datetime import UTC, datetime
 
 from tests.trials.drills import oracle
 from tests.trials.drills.manual import BACKUP
@@ -37,6 +38,7 @@ def undo_a_deletion(drill):
     topic = drill.rng.choice(("orders", "orders", "invoices", "customers"))
     latest = ["--latest"] if topic == "orders" and drill.rng.randrange(2) else []
     mark = _back_up(drill)
+    exact = ["--at", datetime.fromtimestamp(now_ms() // 1_000 + 1, UTC).isoformat()]
     drill.ledger.held = set()
     drill.carry_on()
     if latest:
@@ -45,7 +47,7 @@ def undo_a_deletion(drill):
     operator.run(*drill.manual.command(BACKUP, "topic delete", {"orders": topic}))
     drill.roll_back(mark, topic)
     values = {"file://$PWD/bucket": _backups_of(drill), "orders": topic, "orders-again": "again"}
-    words = [*drill.manual.command(BACKUP, "backup restore --as", values), *latest]
+    words = [*drill.manual.command(BACKUP, "backup restore --as", values), *(latest or exact)]
     earlier_answers = list(operator.answers)
     operator.run(*words)
     found = [each._replace(topic=topic) for each in shop.records(shop.live, ["again"])]
