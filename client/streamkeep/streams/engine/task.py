@@ -127,7 +127,10 @@ class Task:
         """Whether rows have failed as the task was filled, perhaps only because their groups are outdated."""
         self._program = OffsetMetadata()
         self._resume(offsets)
-        self._committed = self._progress() if is_committed else []
+        self._is_bounded = environment.options.is_bounded
+        # Even an idle task records that the kind of run has changed.
+        is_same_kind = all(each.is_bounded == self._is_bounded for each in self.resumed.values())
+        self._committed = self._progress() if is_committed and is_same_kind else []
         self._has_results = False
 
     def _concatenate_batches_for_calls(self, steps: Sequence[Step]) -> None:
@@ -267,6 +270,7 @@ class Task:
         for each in self.inputs:
             progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
             progress.recorded, progress.early = recorded, early
+            progress.is_bounded = self._is_bounded
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
