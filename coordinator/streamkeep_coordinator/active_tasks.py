@@ -1,7 +1,7 @@
 """The background work of the active coordinator.
 
-It fences unresponsive brokers, sets sick ones aside, replaces lost ones, elects partition leaders, and adds
-replicas to growing topics.
+It fences unresponsive brokers, sets sick ones aside, replaces lost ones, elects partition leaders, adds
+replicas to growing topics, and removes closed ones.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from streamkeep_common.server.echoes import Echoes
 from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
 from streamkeep_coordinator.automatic_upgrade import AutomaticUpgrade
+from streamkeep_coordinator.closed_topics import ClosedTopics
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.log_dirs import describe_log_dirs
@@ -157,7 +158,10 @@ class ActiveTasks:
         self._session_manager: SessionManager | None = None
         self._elections: AutomaticElections | None = None
         self._upkeep: ReplicaUpkeep | None = None
-        self._ended: list[SessionManager | AutomaticElections | ReplicaUpkeep | Rounds | LostBrokers] = []
+        self._closed_topics: ClosedTopics | None = None
+        self._ended: list[
+            ClosedTopics | SessionManager | AutomaticElections | ReplicaUpkeep | Rounds | LostBrokers
+        ] = []
 
     @property
     def open_sessions(self) -> int:
@@ -247,6 +251,8 @@ class ActiveTasks:
         self._lost_brokers = LostBrokers(
             self._controller, self._clock, self._replacing, on_failure=self._on_failure
         )
+        self._closed_topics = ClosedTopics(self._controller, self._clock, on_failure=self._on_failure)
+        self._closed_topics.start()
         self._lost_brokers.start()
         self._rounds.start()
         self._session_manager.start()
@@ -262,13 +268,16 @@ class ActiveTasks:
             and self._upkeep is not None
             and self._rounds is not None
             and self._lost_brokers is not None
+            and self._closed_topics is not None
         ):
             self._session_manager.end(error)
             self._elections.end()
             self._upkeep.end()
             self._rounds.end()
             self._lost_brokers.end()
+            self._closed_topics.end()
             self._ended = [
+                self._closed_topics,
                 self._session_manager,
                 self._elections,
                 self._upkeep,
@@ -276,7 +285,7 @@ class ActiveTasks:
                 self._lost_brokers,
             ]
             self._session_manager = self._elections = self._upkeep = self._rounds = None
-            self._lost_brokers = None
+            self._lost_brokers = self._closed_topics = None
 
     async def close(self) -> None:
         """Stop the tasks and wait for them to finish. Called at shutdown."""

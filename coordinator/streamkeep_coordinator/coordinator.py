@@ -304,7 +304,13 @@ class Coordinator:
         return [
             MetadataService(images, controller, quorum.driver, describer).service(),
             AdminService(
-                controller, quorum.driver, describer, self._rng, defaults=defaults, active_tasks=active_tasks
+                controller,
+                quorum.driver,
+                describer,
+                self._rng,
+                defaults=defaults,
+                active_tasks=active_tasks,
+                clock=self._clock,
             ).service(),
             AccessService(controller, Reads(controller, quorum.driver), settings).service(),
             sessions.service(),

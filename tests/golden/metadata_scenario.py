@@ -13,8 +13,9 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage, PartitionImage, apply
 from streamkeep_common.image.features import MAX_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import Decision, brokers, create
-from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
+from streamkeep_coordinator.metadata.change import alter_topic_settings
 from streamkeep_coordinator.metadata.cluster import create_cluster
+from streamkeep_coordinator.metadata.deletion import delete_topics
 from streamkeep_coordinator.metadata.leadership.alter_partitions import alter_partitions
 from streamkeep_coordinator.metadata.leadership.elect_leaders import elect_leaders
 from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind, elections

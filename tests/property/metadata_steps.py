@@ -6,7 +6,8 @@ from functools import partial
 
 from streamkeep_common.image import ClusterImage, PartitionImage
 from streamkeep_coordinator.metadata import Command, brokers, create
-from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
+from streamkeep_coordinator.metadata.change import alter_topic_settings
+from streamkeep_coordinator.metadata.deletion import delete_topics
 from streamkeep_coordinator.metadata.leadership.alter_partitions import alter_partitions
 from streamkeep_coordinator.metadata.leadership.elect_leaders import elect_leaders
 from streamkeep_coordinator.metadata.leadership.replica_reports import report_replicas

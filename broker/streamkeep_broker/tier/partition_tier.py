@@ -55,6 +55,8 @@ class PartitionTier:
         self.reported_gap = range(0)
         """The latest gap for which this replica has reported itself as damaged."""
         self.is_leased = False
+        self.is_closed = False
+        """Whether the topic is being deleted, which waits until this partition has been uploaded."""
         self.wake_manager = on_wanted
         self.damages: dict[str, int] = {}
         """The errors that readers and checks have met, oldest first, each with an offset that gave it."""
@@ -135,7 +137,15 @@ class PartitionTier:
         return f"its leader has yet to compare its log with the bucket{problem and ': '}{problem}"
 
     def check_may_write(self) -> None:
-        """Raise a retriable error if the bucket may yet replace the end of the log."""
+        """Raise a retriable error if the bucket may yet replace the end of the log, or must get all of it.
+
+        Once a closed topic is gone, its clients get the error of any other deleted one.
+        """
+        if self.is_closed:
+            raise LeaderNotAvailableError(
+                f"{self.log.name} cannot be changed: its topic is being deleted",
+                advice="That ends when its records are in the bucket; see `streamctl tier status`.",
+            )
         if self.state in UNSETTLED:
             raise LeaderNotAvailableError(
                 f"{self.log.name} cannot be changed: {self.recovery_problem}",
@@ -186,7 +196,7 @@ class PartitionTier:
     # --- following the metadata ---
 
     def apply(self, image: ClusterImage, now_ms: int) -> None:
-        """Take the partition's pointer and the backup leases from the metadata."""
+        """Take the partition's pointer, the backup leases and its topic's closing from the metadata."""
         log, start_offset = self.log, self.log.start_offset
         topic = image.topics[log.topic_id]
         pointer = topic.tiers.get(log.partition)
@@ -195,6 +205,9 @@ class PartitionTier:
             self.remote.pointer = pointer or TierRecord()
         self.state = tier_state(image, topic, log.partition, was_tiered=self.is_on or self.note is not None)
         self.is_leased = is_leased(image.tier_store, now_ms)
+        if topic.closed_at_ms and not self.is_closed:
+            self.wake_manager()
+        self.is_closed = bool(topic.closed_at_ms)
         self.limit_log()
         self._release(self.pointer.released_offset)
         self._inherit_gaps()

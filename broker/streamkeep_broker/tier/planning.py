@@ -52,6 +52,13 @@ def plan_upload(log: PartitionLog, pointer: TierRecord) -> Plan | None:
     return Plan(pointer.end_offset, new[: max(count, 1)])
 
 
+def is_all_uploaded(log: PartitionLog, pointer: TierRecord) -> bool:
+    """Return whether the pointer has every record of the log, even those that are not committed yet."""
+    covered = max(pointer.end_offset, log.log_start_offset)
+    has_more = any(each.size and each.next_offset > covered for each in log.segments)
+    return not has_more and plan_upload(log, pointer) is None
+
+
 def plan_afresh(log: PartitionLog, pointer: TierRecord, *, erases: bool) -> Plan | None:
     """Return the upload that should replace a compacted log's objects although they are usable, or None.
 

@@ -1,8 +1,8 @@
-"""Commits the changes to pointers that need no upload: deletions, retention and the release of segments."""
+"""Commits the changes to pointers that need no upload: deletions, retention, releases and final marks."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from streamkeep_broker.log.partition_log import PartitionLog, UpdateProgress
@@ -13,12 +13,13 @@ from streamkeep_broker.tier.downloads import NotReadyError
 from streamkeep_broker.tier.jobs import RetentionJob
 from streamkeep_broker.tier.leading import Leading
 from streamkeep_broker.tier.partition_tier import PartitionTier
-from streamkeep_broker.tier.planning import retained_start
+from streamkeep_broker.tier.planning import is_all_uploaded, retained_start
 from streamkeep_broker.tier.state import SETTLED, TierState, follows_log_start
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.seams import Clock
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.coordinator_pb2 import AlterTiersRequest, TierChange
+from streamkeep_proto.v1.tier_pb2 import TierManifest
 
 CHANGES_PER_CALL = 200
 
@@ -32,6 +33,7 @@ class Pointers:
     retention_clock: RetentionClock
     retention_check_s: float
     update_progress: UpdateProgress
+    is_bucket_broken: Callable[[], bool]
 
     async def commit_due(self, tiers: Iterable[PartitionTier]) -> None:
         """Propose what is due. `tiers` is iterated twice."""
@@ -68,7 +70,7 @@ class Pointers:
             return False
         now_ms = self.retention_clock.expiry_time_ms(log.settings.retention_ms)
         try:
-            manifest = tier.remote.manifest(tier.wake_manager)
+            manifest = self._manifest(tier)
             return retained_start(log, manifest, now_ms, waits=False) > tier.pointer.start_offset
         except (NotReadyError, DamagedObjectError, OSError):  # `_retain` meets and reports the same
             return False
@@ -85,14 +87,33 @@ class Pointers:
             except (DamagedObjectError, OSError) as error:  # deletions and releases go on without it
                 leading.retention.report(str(error))
         start_offset, released = _wanted_start(tier, leading), _releasable(tier, leading)
-        if not is_first and start_offset <= pointer.start_offset and released <= pointer.released_offset:
+        is_moved, is_final = (
+            start_offset > pointer.start_offset or released > pointer.released_offset,
+            _has_become_final(tier),
+        )
+        if not (is_first or is_moved or is_final):
             return None
         assert released <= pointer.end_offset, "only uploaded records are released"
         change = change_of(tier, leading)
         change.start_offset, change.released_offset = start_offset, released
+        if is_final:
+            change.final_offset = pointer.end_offset
         if released:
             change.released_timestamp_ms = leading.objects.verified.largest_timestamp_ms
         return change
+
+    def _manifest(self, tier: PartitionTier) -> TierManifest:
+        """Return the objects that retention goes by. Raises NotReadyError or DamagedObjectError.
+
+        A log that is whole on disk needs none, so a broken bucket does not keep its expired records there.
+        """
+        try:
+            return tier.remote.manifest(tier.wake_manager)
+        except NotReadyError:
+            start_offset = tier.pointer.start_offset
+            if tier.log.log_start_offset > start_offset or not self.is_bucket_broken():
+                raise
+            return TierManifest(start_offset=start_offset, end_offset=start_offset)
 
     def _retain(self, tier: PartitionTier, job: RetentionJob) -> None:
         """Apply the total retention, once per interval."""
@@ -103,7 +124,7 @@ class Pointers:
         if not job.is_due(now_s):
             return
         try:
-            manifest = tier.remote.manifest(tier.wake_manager)
+            manifest = self._manifest(tier)
         except NotReadyError:
             return
         job.began(again_at_s=now_s + self.retention_check_s)
@@ -115,6 +136,13 @@ class Pointers:
         may_wait = expires and settings.records_wait
         overdue_end = retained_start(log, manifest, now_ms, waits=False) if may_wait else 0
         job.waiting_end = overdue_end if overdue_end > job.wanted_start else 0
+
+
+def _has_become_final(tier: PartitionTier) -> bool:
+    """Return whether the deletion of the partition's topic has yet to learn that it need not wait for it."""
+    if not tier.is_closed or tier.pointer.is_final or tier.state is not TierState.ACTIVE or tier.must_mend:
+        return False
+    return is_all_uploaded(tier.log, tier.pointer)
 
 
 def _waits_for_readers(log: PartitionLog) -> bool:

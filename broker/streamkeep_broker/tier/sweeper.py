@@ -1,4 +1,4 @@
-"""Deletes from the bucket what nothing has needed for the delete delay: objects, manifests and folders."""
+"""Deletes from the bucket the objects, manifests and folders that `tier/keeping.py` no longer keeps."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.bucket import BucketDeniedError, BucketError
 from streamkeep_common.tasks import run_together
+from streamkeep_common.tier.keeping import Cutoffs, cutoffs, may_be_emptied
 from streamkeep_common.tier.manifests import load_manifest
+from streamkeep_common.tier.names import is_object_name
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_common.tier.sweep import (
     committed_history,
@@ -86,14 +88,14 @@ class Sweeper:
         if not job.is_due(now_s) or self.store.problem:
             return
         try:
-            problem = await self._sweep(tier, leading, delay_ms)
+            problem = await self._sweep(tier, leading)
         except (BucketError, StreamkeepError) as error:
             problem = str(error)
         if problem and problem != job.problem:
             _logger.warning("could not sweep the bucket's folder of %s: %s", tier.log.name, problem)
         job.ended(problem, again_at_s=now_s + (soon_s if problem else every_s))
 
-    async def _sweep(self, tier: PartitionTier, leading: Leading, delay_ms: int) -> str:
+    async def _sweep(self, tier: PartitionTier, leading: Leading) -> str:
         """Sweep one partition's folder, and return why that is unsafe if it is."""
         folder = tier.remote.folder
         names = await self.retries.of(self.store.sizes_in)(folder)
@@ -101,6 +103,7 @@ class Sweeper:
             tier.leading() is not leading
             or tier.state is not TierState.ACTIVE
             or folder != tier.remote.folder
+            or tier.log.topic_id not in self.image().topics
         ):
             return ""
         history = committed_history(names, tier.pointer)
@@ -110,7 +113,8 @@ class Sweeper:
                 f"{folder}/{foreign}; give each cluster a bucket of its own"
             )
         usable = [each for each in history if each.name.generation <= tier.next_parent.generation]
-        base = oldest_needed(usable, self.retention_clock.expiry_time_ms(delay_ms) - delay_ms)
+        kept = self._cutoffs(tier)
+        base = oldest_needed(usable, kept.objects_ms)
         if base is None or str(base) not in names:
             return ""
         try:
@@ -122,9 +126,18 @@ class Sweeper:
         # After a repair, the pointer may name an object of a failed upload that no earlier manifest does.
         current = await tier.remote.wait_for(tier.remote.manifest)
         doomed = unneeded(names.keys() - {each.name for each in current.objects}, loaded)
+        if base != oldest_needed(usable, kept.manifests_ms):  # the newest backup needs an earlier manifest
+            doomed = list(filter(is_object_name, doomed))
         assert str(history[0].name) not in doomed, "the pointer's manifest stays"
         await self._delete(f"{folder}/{name}" for name in doomed)
         return ""
+
+    def _cutoffs(self, tier: PartitionTier) -> Cutoffs:
+        image = self.image()
+        store = image.tier_store
+        assert store is not None, "an active partition has a bucket"
+        now_ms = self.retention_clock.expiry_time_ms(store.delete_delay_ms)
+        return cutoffs(store, image.topics[tier.log.topic_id].settings, now_ms)
 
     async def _delete(self, keys: Iterable[str]) -> None:
         remaining = iter(keys)
@@ -145,13 +158,13 @@ class Sweeper:
         if image.tier_store is None or self.store.problem or not is_responsible:
             self.failure = ""
             return
-        delay_ms = image.tier_store.delete_delay_ms
-        cutoff_ms = self.retention_clock.expiry_time_ms(delay_ms) - delay_ms
-        for folder, deleted_at_ms in image.deleted_folders.items():
-            if deleted_at_ms > cutoff_ms or self.clock.monotonic() < self.shared_folders.get(folder, 0.0):
+        now_ms = self.retention_clock.expiry_time_ms(image.tier_store.delete_delay_ms)
+        for folder, deleted in image.deleted_folders.items():
+            is_shared = self.clock.monotonic() < self.shared_folders.get(folder, 0.0)
+            if is_shared or not may_be_emptied(deleted, image.tier_store, now_ms):
                 continue
             try:
-                await self._empty(image, folder, deleted_at_ms)
+                await self._empty(image, folder, deleted.deleted_at_ms)
             except (BucketError, StreamkeepError) as error:
                 self._failures += 1
                 if self._failures == 1:

@@ -83,6 +83,7 @@ class Tiers:
             retention_clock=expiry,
             retention_check_s=settings.retention_check_ms / 1000,
             update_progress=self.logs.update_progress,
+            is_bucket_broken=lambda: bool(self.store.problem or self.downloads.outage),
         )
         retries = Retries(clock, self.rng)
         self.sweeper = Sweeper(

@@ -77,6 +77,8 @@ class Uploader:
     def look_at(self, tier: PartitionTier, leading: Leading) -> None:
         """Roll the partition's active segment if it has waited long enough, and queue what is due."""
         job, now_s, erases = leading.upload, self.clock.monotonic(), self._erases(tier, leading)
+        if tier.is_closed:
+            job.ask_for(tier.log.log_end_offset)
         wants_roll, refusal = self._roll_if_due(tier, job, now_s, erases=erases)
         self.fresh_uploads.look_at(tier, leading, erases=erases)
         if tier.state in (TierState.UNDECIDED, TierState.POSTPONED):  # the bucket is left alone

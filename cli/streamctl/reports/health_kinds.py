@@ -501,6 +501,15 @@ TIER_STOPPED = _lasting(
 See `streamctl tier status` and `streamctl tier verify`.
 """
 
+TOPIC_CLOSED = _notice(
+    "topic-closed",
+    category="tier",
+    audience=Audience.TOPICS,
+    template="takes no more records, and will be deleted once they are in the bucket",
+    step="to give up what the bucket lacks, run `streamctl topic alter {item} --set tier=off`",
+)
+"""A topic's [deletion](tiered-storage.md#deleting-a-topic) waits for its last uploads."""
+
 RESTORE_UNFINISHED = _warning(
     "restore-unfinished",
     category="restore",

@@ -13,6 +13,7 @@ removing a broker, are an exception: the retry can fail because the first attemp
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -112,7 +113,7 @@ from streamkeep_common.image.access import (
 )
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.mirroring import MIRROR_STATES
-from streamkeep_common.progress import OnProgress, ignore_progress
+from streamkeep_common.progress import OnProgress, ProgressDeadline, ignore_progress
 from streamkeep_common.queue_pace import parse_rate
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.queues import queue_definition
@@ -225,6 +226,9 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 D = TypeVar("D", ListTopicsResponse, DescribeTopicsResponse)
+
+_DELETION_ROUND_S = 2.0
+"""How long one request waits for the last uploads of the topics that it deletes."""
 
 _logger = get_logger(__name__)
 
@@ -348,7 +352,10 @@ class ClusterAdmin:
 
     async def delete_topic(self, name: str, *, validate_only: bool = False) -> TopicOutcome:
         """Delete a topic and all its records. Raises UnknownTopicError. Brokers free the space in the
-        background; see `wait_until_deleted`."""
+        background; see `wait_until_deleted`.
+
+        A topic with `tier=on` first stops taking records, and uploads those that the bucket lacks. If no
+        partition finishes within the timeout, this raises TimedOutError, and the deletion goes on."""
         return (await self.delete_topics([name], validate_only=validate_only)).outcomes.values_or_raise()[
             name
         ]
@@ -375,17 +382,31 @@ class ClusterAdmin:
         """
         there = [each for each in found if not each.HasField("error")]
         if there:
-            deleted = await self._delete([each.topic_id for each in there], validate_only=False)
+            deleted = await self._delete_uploaded([each.topic_id for each in there])
             for before, outcome in zip(there, deleted, strict=True):
                 if outcome.error.code != errors_pb2.UNKNOWN_TOPIC:
                     before.CopyFrom(outcome)
         return found
+
+    async def _delete_uploaded(self, topic_ids: Sequence[bytes]) -> list[TopicOutcome]:
+        """Delete topics, and ask again for those that are still uploading while any of them advances."""
+        deadline, waiting = ProgressDeadline(self._timeout_s, self._client.clock), topic_ids
+        outcomes: dict[bytes, TopicOutcome] = {}
+        while True:
+            latest = dict(zip(waiting, await self._delete(waiting, validate_only=False), strict=True))
+            if outcomes and not all(outcomes[key] == each for key, each in latest.items()):
+                deadline.advance()  # The error counts the partitions that are left.
+            outcomes |= latest
+            waiting = [key for key, each in latest.items() if each.error.code == errors_pb2.TIMED_OUT]
+            if not waiting or deadline.has_passed:
+                return [outcomes[each] for each in topic_ids]
 
     async def _delete(self, topics: Sequence[str | bytes], *, validate_only: bool) -> Sequence[TopicOutcome]:
         request = DeleteTopicsRequest(
             names=[each for each in topics if not isinstance(each, bytes)],
             topic_ids=[each for each in topics if isinstance(each, bytes)],
             validate_only=validate_only,
+            wait_ms=math.ceil(min(self._timeout_s / 2, _DELETION_ROUND_S) * 1_000),
         )
         return (await self._ask(Target.ACTIVE, methods.DELETE_TOPICS, request)).outcomes
 

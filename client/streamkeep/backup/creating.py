@@ -44,6 +44,7 @@ from streamkeep_common.progress import OnProgress, ignore_progress
 from streamkeep_common.seams.bucket import BucketOpener, ObjectArchivedError
 from streamkeep_common.seams.buckets import opening
 from streamkeep_common.settings.topic import TIER_SETTINGS
+from streamkeep_common.tier.keeping import needed_since_ms
 from streamkeep_common.tier.manifests import first_to_be_archived
 from streamkeep_proto.v1.backup_pb2 import BackupDefaults, BackupScope, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, LeaseBackupRequest, TopicInfo
@@ -588,7 +589,7 @@ async def _forget_expired(client: Client, archive: Archive, newest: Backup) -> N
     """Remove the backups whose objects the brokers may have deleted. A failure is only logged."""
     try:
         tier = await tiers.describe_tier(client)
-        before_ms = min(tier.time_ms - tier.store.delete_delay_ms, newest.info.time_ms)
+        before_ms = min(needed_since_ms(tier.store, tier.time_ms), newest.info.time_ms)
         await archive.forget(newest.folder.removesuffix("/"), before_ms=before_ms)
     except StreamkeepError as error:
         _logger.warning("could not remove the expired backups: %s", error.message)

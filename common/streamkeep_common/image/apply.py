@@ -46,6 +46,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     TierFolderRecord,
     TierRecord,
     TierStoreRecord,
+    TopicClosedRecord,
     TopicRecord,
     TopicRemovedRecord,
 )
@@ -183,6 +184,10 @@ def _topic(edit: ImageEdit, record: TopicRecord) -> None:
 
 def _replica_goal(edit: ImageEdit, record: ReplicaGoalRecord) -> None:
     edit.draft(record.topic_id).replica_goal = record.replication_factor
+
+
+def _topic_closed(edit: ImageEdit, record: TopicClosedRecord) -> None:
+    edit.draft(record.topic_id).closed_at_ms = record.closed_at_ms
 
 
 def _topic_removed(edit: ImageEdit, record: TopicRemovedRecord) -> None:
@@ -395,7 +400,7 @@ def _tier(edit: ImageEdit, record: TierRecord) -> None:
 
 
 def _tier_folder(edit: ImageEdit, record: TierFolderRecord) -> None:
-    folders = edit.deleted_folders = {**edit.deleted_folders, record.folder: record.deleted_at_ms}
+    folders = edit.deleted_folders = {**edit.deleted_folders, record.folder: deepcopy(record)}
     if not record.deleted_at_ms:
         del folders[record.folder]
 
@@ -431,6 +436,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "mirror": _mirror,
     "deletion_hold": _deletion_hold,
     "replica_goal": _replica_goal,
+    "topic_closed": _topic_closed,
     "set_aside_switch": _set_aside_switch,
     "tier_store": _tier_store,
     "predecessors": _predecessors,

@@ -15,8 +15,8 @@ class ImageDelta:
     """The net changes from the metadata image `before` to the image `after`.
 
     `changed_partitions` holds the new state of each new or changed partition. A new topic appears only
-    through its partitions in that list. `changed_settings` holds the ids of existing topics whose settings
-    or hold on deletion changed, and `changed_tiers` the new and changed pointers into the bucket.
+    through its partitions in that list. `changed_settings` holds the ids of existing topics for which
+    `has_other_rules` holds, and `changed_tiers` the new and changed pointers into the bucket.
     """
 
     before: ClusterImage
@@ -49,7 +49,7 @@ def difference(before: ClusterImage, after: ClusterImage) -> ImageDelta:
         changed_settings=tuple(
             key
             for key, topic, known in came_or_changed
-            if known is not None and (known.settings, known.hold) != (topic.settings, topic.hold)
+            if known is not None and has_other_rules(known, topic)
         ),
         changed_brokers=tuple(key for key in broker_ids if before.brokers.get(key) != after.brokers.get(key)),
         quorum_changed=before.quorum != after.quorum,
@@ -59,6 +59,15 @@ def difference(before: ClusterImage, after: ClusterImage) -> ImageDelta:
             for number, pointer in topic.tiers.items()
             if known is None or known.tiers.get(number) != pointer
         ),
+    )
+
+
+def has_other_rules(before: TopicImage, after: TopicImage) -> bool:
+    """Return whether a topic's settings or its hold on deletion have changed, or it has been closed."""
+    return (
+        before.settings != after.settings
+        or before.hold != after.hold
+        or before.closed_at_ms != after.closed_at_ms
     )
 
 

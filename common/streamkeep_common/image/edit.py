@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.defaults import changed_values, resolve
-from streamkeep_common.image.delta import ImageDelta
+from streamkeep_common.image.delta import ImageDelta, has_other_rules
 from streamkeep_common.image.model import BrokerImage, ClusterImage, Defaults, PartitionImage, TopicImage
 from streamkeep_common.image.partition_counts import PartitionCounts
 from streamkeep_proto.v1.metadata_pb2 import TierRecord
@@ -26,6 +26,7 @@ class TopicDraft:
 
     __slots__ = (
         "changed",
+        "closed_at_ms",
         "has_new_defaults",
         "hold",
         "kafka_configs",
@@ -47,6 +48,7 @@ class TopicDraft:
         self.mirror = topic.mirror
         self.hold = topic.hold
         self.replica_goal = topic.replica_goal
+        self.closed_at_ms = topic.closed_at_ms
         self.overrides = topic.overrides
         self.has_new_defaults = False
         self.kafka_configs = topic.kafka_configs
@@ -92,6 +94,7 @@ class TopicDraft:
             partitions=tuple(self.partitions) if self.changed else self.was.partitions,
             hold=self.hold,
             replica_goal=self.replica_goal,
+            closed_at_ms=self.closed_at_ms,
             kafka_configs=self.kafka_configs,
             tiers={**self.was.tiers, **self.tiers} if self.tiers else self.was.tiers,
         )
@@ -283,9 +286,7 @@ class ImageEdit:
             removed_topics=tuple(before.topics[key] for key in self._removed),
             changed_partitions=tuple(draft.partitions[n] for draft in drafts for n in draft.changed),
             changed_settings=tuple(
-                draft.topic_id
-                for draft in known
-                if draft.was.settings != after.topics[draft.topic_id].settings or draft.was.hold != draft.hold
+                draft.topic_id for draft in known if has_other_rules(draft.was, after.topics[draft.topic_id])
             ),
             changed_brokers=tuple(self._brokers),
             quorum_changed=before.quorum != after.quorum,

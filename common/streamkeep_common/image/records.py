@@ -26,7 +26,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     SetAsideSwitchRecord,
     SettingRecord,
     TermStart,
-    TierFolderRecord,
+    TopicClosedRecord,
     TopicRecord,
 )
 
@@ -90,8 +90,8 @@ def _bucket_records(image: ClusterImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(tier_store=image.tier_store)
     if image.predecessors:
         yield MetadataRecord(predecessors=PredecessorsRecord(predecessors=image.predecessors))
-    for folder, deleted_at_ms in sorted(image.deleted_folders.items()):
-        yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=deleted_at_ms))
+    for _, deleted in sorted(image.deleted_folders.items()):
+        yield MetadataRecord(tier_folder=deleted)
 
 
 def _broker_records(broker: BrokerImage) -> Iterator[MetadataRecord]:
@@ -122,6 +122,9 @@ def topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
     if topic.replica_goal:
         goal = ReplicaGoalRecord(topic_id=topic.topic_id, replication_factor=topic.replica_goal)
         yield MetadataRecord(replica_goal=goal)
+    if topic.closed_at_ms:
+        closed = TopicClosedRecord(topic_id=topic.topic_id, closed_at_ms=topic.closed_at_ms)
+        yield MetadataRecord(topic_closed=closed)
     for _, pointer in sorted(topic.tiers.items()):
         yield MetadataRecord(tier=pointer)
 

@@ -1,4 +1,4 @@
-"""Commands that delete topics, and change their settings and the cluster's defaults for them."""
+"""Commands that change the settings of topics, and the cluster's defaults for them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from streamkeep_common.errors import (
     InternalTopicError,
     InvalidRequestError,
     InvalidSettingError,
-    UnknownTopicError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.image.defaults import changed_values, resolve
@@ -35,7 +34,6 @@ from streamkeep_coordinator.metadata.risks import risks
 from streamkeep_coordinator.metadata.tier_pointers import repurposed_pointers
 from streamkeep_coordinator.metadata.tier_store import (
     check_tier_settings,
-    deleted_folder,
 )
 from streamkeep_coordinator.metadata.topic_settings import (
     CLEANUP_POLICY,
@@ -51,23 +49,9 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     AlterTopicSettings,
     AlterTopicSettingsRequest,
     AlterTopicSettingsResponse,
-    DeleteTopicsRequest,
-    DeleteTopicsResponse,
     TopicOutcome,
 )
-from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, SettingRecord, TopicRemovedRecord
-
-
-def delete_topics(
-    image: ClusterImage, request: DeleteTopicsRequest, *, now_ms: int
-) -> Decision[DeleteTopicsResponse]:
-    """Delete the topics that the request lists by name or id. A topic listed twice fails the second time."""
-    draft = Draft(image)
-    outcomes = [outcome_of(name, partial(_delete_name, draft, name, now_ms)) for name in request.names]
-    outcomes += [
-        outcome_of("", partial(_delete_id, draft, topic_id, now_ms)) for topic_id in request.topic_ids
-    ]
-    return draft.decide(DeleteTopicsResponse(outcomes=outcomes), validate_only=request.validate_only)
+from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, SettingRecord
 
 
 def alter_topic_settings(
@@ -141,25 +125,6 @@ def _effects(changed: Collection[tuple[TopicImage, TopicImage]]) -> AlterTopicDe
             setting=setting, effect=effect, topic_count=len(names), topics=names[:MAX_ITEMS_PER_REQUEST]
         )
     return answer
-
-
-def _delete_name(draft: Draft, name: str, now_ms: int) -> TopicOutcome:
-    return _delete(draft, find_topic(draft.image, name), now_ms)
-
-
-def _delete_id(draft: Draft, topic_id: bytes, now_ms: int) -> TopicOutcome:
-    topic = draft.image.topics.get(topic_id)
-    if topic is None:
-        raise UnknownTopicError(f"there is no topic with id {topic_id.hex()}")
-    return _delete(draft, topic, now_ms)
-
-
-def _delete(draft: Draft, topic: TopicImage, now_ms: int) -> TopicOutcome:
-    if topic.internal:
-        raise InternalTopicError(f"{topic.name} is an internal topic and cannot be deleted")
-    draft.write(*deleted_folder(topic, now_ms))
-    draft.write(MetadataRecord(topic_removed=TopicRemovedRecord(topic_id=topic.topic_id)))
-    return success(topic)
 
 
 def _wanted(given: Mapping[str, str], unset: Collection[str]) -> dict[str, str | None]:

@@ -24,6 +24,7 @@ from streamkeep_common.tier.leases import backup_in_progress, is_leased
 from streamkeep_common.tier.names import is_marker_name, parse_manifest_name
 from streamkeep_common.tier.recovery import HELD, is_held, may_have_lost_pointers
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.deletion import finished_removals
 from streamkeep_coordinator.metadata.find import Found, current_broker, find_partition
 from streamkeep_coordinator.metadata.partition_changes import Change, PartitionChanges
 from streamkeep_coordinator.metadata.tier_store import changeable_store
@@ -56,11 +57,15 @@ def alter_tiers(
             response.outcomes.append(to_proto(error))
             continue
         response.outcomes.add()
+        if change.HasField("final_offset") and found.topic.closed_at_ms:
+            pointer.is_final = pointer.end_offset >= change.final_offset  # it may have been emptied since
         if pointer != found.topic.tiers.get(change.partition):
             draft.write(MetadataRecord(tier=pointer))
         if change.adopts and pointer.manifest:  # the leader must compare its log with this pointer
             new_epochs.add(Change(found.partition, found.partition.leader_and_isr, new_leader_epoch=True))
     draft.write(*new_epochs.records())
+    closing = dict.fromkeys(each.topic_id for each in request.changes if each.HasField("final_offset"))
+    draft.write(*finished_removals(draft.image, closing, now_ms))
     return draft.decide(response)
 
 
@@ -217,7 +222,7 @@ def repurposed_pointers(before: TopicImage, after: TopicImage) -> list[MetadataR
 
 
 def _move_end(pointer: TierRecord, offset: int) -> None:
-    pointer.end_offset, pointer.last_epoch = offset, 0
+    pointer.end_offset, pointer.last_epoch, pointer.is_final = offset, 0, False
     pointer.compacted_end = min(pointer.compacted_end, offset)
     pointer.markers_end = min(pointer.markers_end, offset)
     del pointer.outcomes[:]

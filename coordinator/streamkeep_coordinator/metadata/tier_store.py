@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from streamkeep_common.bucket_urls import checked_bucket_url
 from streamkeep_common.errors import InternalTopicError, InvalidRequestError, InvalidSettingError
 from streamkeep_common.image import ClusterImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.tier.names import is_token, topic_folder_name
+from streamkeep_common.tier.names import is_token
 from streamkeep_common.tier.recovery import CHOOSE, HELD, choose, is_held
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.defaults import tier_all_topics
@@ -26,7 +26,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BUCKET_REBUILT,
     BackupOutcome,
     MetadataRecord,
-    TierFolderRecord,
     TierStoreRecord,
 )
 
@@ -178,13 +177,6 @@ def check_tier_settings(image: ClusterImage, topic: TopicImage, settings: Mappin
         raise InternalTopicError(f"{topic.name} is an internal topic and cannot be tiered")
     if image.tier_store is None:
         raise InvalidSettingError(f"cannot set tier=on, because {_NOT_ENABLED}", advice=_ENABLE)
-
-
-def deleted_folder(topic: TopicImage, now_ms: int) -> Iterator[MetadataRecord]:
-    """Yield the record that remembers a deleted topic's folder, if it may have one."""
-    if topic.tiers:
-        folder = topic_folder_name(topic.name, topic.topic_id)
-        yield MetadataRecord(tier_folder=TierFolderRecord(folder=folder, deleted_at_ms=max(now_ms, 1)))
 
 
 def _has_objects(image: ClusterImage) -> bool:

@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from typing import Any, TypeVar
 
-from streamkeep_common.errors import StreamkeepError, to_proto
+from streamkeep_common.errors import StreamkeepError, TimedOutError, to_proto
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.loopback import is_on_loopback
 from streamkeep_common.methods import (
@@ -30,15 +30,16 @@ from streamkeep_common.methods import (
     LIST_TOPICS,
     UPGRADE_FEATURES,
 )
-from streamkeep_common.seams import CallInfo, Service, UnaryMethod
+from streamkeep_common.seams import CallInfo, Clock, Service, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
 from streamkeep_coordinator.active_tasks import ActiveTasks
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.metadata import Command
-from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings, delete_topics
+from streamkeep_coordinator.metadata.change import alter_topic_defaults, alter_topic_settings
 from streamkeep_coordinator.metadata.create import add_partitions, create_topics
 from streamkeep_coordinator.metadata.defaults import TopicDefaults
+from streamkeep_coordinator.metadata.deletion import delete_topics
 from streamkeep_coordinator.metadata.internal_topics import hosting_brokers
 from streamkeep_coordinator.metadata.mirrors import alter_mirrors
 from streamkeep_coordinator.metadata.upgrade import supported_feature_level, upgrade_features
@@ -78,6 +79,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     ListTopicsRequest,
     ListTopicsResponse,
     NewTopic,
+    TopicOutcome,
     UpgradeFeaturesRequest,
     UpgradeFeaturesResponse,
 )
@@ -96,6 +98,11 @@ PARTITIONS_PER_COMMAND = 1_000
 A command that creates more runs on another thread.
 """
 
+DELETION_WAIT_MS = 20_000
+"""How long a deletion waits for uploads if the request does not say. Clients give up after 30 s."""
+MAX_DELETION_WAIT_MS = 60_000
+DELETION_POLL_S = 0.02
+
 
 class AdminService:
     """Serves the RPCs that manage topics and the cluster, by running each change as a controller command.
@@ -112,7 +119,9 @@ class AdminService:
         *,
         defaults: TopicDefaults,
         active_tasks: ActiveTasks,
+        clock: Clock,
     ) -> None:
+        self._clock = clock
         self._controller = controller
         self._active_tasks = active_tasks
         self._consensus = consensus
@@ -184,7 +193,31 @@ class AdminService:
     async def delete_topics(self, request: DeleteTopicsRequest, _info: CallInfo) -> DeleteTopicsResponse:
         check_topics([*request.names, *request.topic_ids])
         command = partial(delete_topics, request=request, now_ms=self._controller.now_ms())
-        return await self._change(command, DeleteTopicsResponse, is_done=not request.validate_only)
+        response = await self._change(command, DeleteTopicsResponse, is_done=not request.validate_only)
+        if closed := [each for each in response.outcomes if each.error.code == TimedOutError.code]:
+            await self._await_removal(closed, min(request.wait_ms or DELETION_WAIT_MS, MAX_DELETION_WAIT_MS))
+        return response
+
+    async def _await_removal(self, closed: Sequence[TopicOutcome], wait_ms: int) -> None:
+        """Wait for the last uploads of these topics, and bring their outcomes up to date."""
+        ids, end_s = [each.topic_id for each in closed], self._clock.monotonic() + wait_ms / 1_000
+        while self._clock.monotonic() < end_s and any(each in self._controller.image.topics for each in ids):
+            await self._clock.sleep(DELETION_POLL_S)
+        # The image may not be committed yet, but a command's answer is.
+        again = DeleteTopicsRequest(topic_ids=dict.fromkeys(ids))
+        try:
+            done = await self._controller.execute(
+                partial(delete_topics, request=again, now_ms=self._controller.now_ms())
+            )
+        except StreamkeepError:  # The outcomes stand: the next active coordinator ends the deletions.
+            return
+        errors = {key: each.error for key, each in zip(again.topic_ids, done.answer.outcomes, strict=True)}
+        for outcome in closed:
+            if errors[outcome.topic_id].code == TimedOutError.code:
+                outcome.error.CopyFrom(errors[outcome.topic_id])
+            else:
+                outcome.ClearField("error")
+                outcome.metadata_index = done.index
 
     async def add_partitions(self, request: AddPartitionsRequest, _info: CallInfo) -> AddPartitionsResponse:
         check_topics([topic.name for topic in request.topics])

@@ -109,6 +109,7 @@ def topic_info(image: ClusterImage, topic: TopicImage, *, in_detail: bool = Fals
         internal=topic.internal,
         mirror=topic.mirror,
         replica_goal=topic.replica_goal,
+        closed_at_ms=topic.closed_at_ms,
         is_tiered=in_detail and topic.is_tiered,
         deletion_hold=topic.hold if in_detail else None,
         kafka_configs=topic.kafka_configs if in_detail else None,

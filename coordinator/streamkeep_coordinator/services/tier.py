@@ -82,8 +82,8 @@ class TierService:
         topics = (_named(image, name) for name in request.names)
         if request.all_topics:
             topics = (_described(each) for each in topics_by_name(image) if each.is_tiered)
-            for folder, deleted_at_ms in sorted(image.deleted_folders.items()):
-                response.deleted_folders.add(folder=folder, deleted_at_ms=deleted_at_ms)
+            for folder, deleted in sorted(image.deleted_folders.items()):
+                response.deleted_folders.add(folder=folder, deleted_at_ms=deleted.deleted_at_ms)
         response.topics.extend(await collect(topics, lambda topic: len(topic.pointers)))
         return response
 

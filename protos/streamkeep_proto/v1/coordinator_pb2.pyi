@@ -308,6 +308,7 @@ class TopicInfo(_message.Message):
     KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     DELETION_HOLD_FIELD_NUMBER: _builtins.int
     REPLICA_GOAL_FIELD_NUMBER: _builtins.int
+    CLOSED_AT_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -318,6 +319,8 @@ class TopicInfo(_message.Message):
     """Only in DescribeTopics: the topic has tier=on, or has had it."""
     replica_goal: _builtins.int
     """The replication factor to which the topic grows as brokers register; 0 = it does not."""
+    closed_at_ms: _builtins.int
+    """Since when its deletion has waited for its last uploads, in ms since 1970-01-01 UTC; 0 = it is not being deleted."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """UNKNOWN_TOPIC, with the requested name or id; absent on success."""
@@ -356,10 +359,11 @@ class TopicInfo(_message.Message):
         kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         deletion_hold: _metadata_pb2.DeletionHold | None = ...,
         replica_goal: _builtins.int = ...,
+        closed_at_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletion_hold", b"deletion_hold", "error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replica_goal", b"replica_goal", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed_at_ms", b"closed_at_ms", "deletion_hold", b"deletion_hold", "error", b"error", "internal", b"internal", "is_tiered", b"is_tiered", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replica_goal", b"replica_goal", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -820,8 +824,13 @@ class DeleteTopicsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     TOPIC_IDS_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    WAIT_MS_FIELD_NUMBER: _builtins.int
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
+    wait_ms: _builtins.int
+    """How long to wait for the last uploads of topics with `tier=on`, in ms; 0 = 20 s. A topic that takes longer has the
+    outcome TIMED_OUT, and is deleted later.
+    """
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Topics by name."""
@@ -836,10 +845,11 @@ class DeleteTopicsRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         topic_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         validate_only: _builtins.bool = ...,
+        wait_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "topic_ids", b"topic_ids", "validate_only", b"validate_only", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3880,6 +3890,7 @@ class TierChange(_message.Message):
     ADOPTS_FIELD_NUMBER: _builtins.int
     FORGETS_FIELD_NUMBER: _builtins.int
     RELEASED_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    FINAL_OFFSET_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -3898,6 +3909,8 @@ class TierChange(_message.Message):
     """Empties the pointer at `start_offset`, so that the log is uploaded again."""
     released_timestamp_ms: _builtins.int
     """With `released_offset`: as in TierRecord."""
+    final_offset: _builtins.int
+    """For a closed topic: the pointer's end, if the leader's log has no record from there on; otherwise absent."""
     @_builtins.property
     def uploaded(self) -> _metadata_pb2.TierRecord:
         """The pointer to a new manifest, whose generation must be the next; absent = the manifest stays."""
@@ -3914,13 +3927,19 @@ class TierChange(_message.Message):
         adopts: _builtins.bool = ...,
         forgets: _builtins.bool = ...,
         released_timestamp_ms: _builtins.int | None = ...,
+        final_offset: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "released_timestamp_ms", b"released_timestamp_ms", "uploaded", b"uploaded"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_final_offset", b"_final_offset", "_released_timestamp_ms", b"_released_timestamp_ms", "final_offset", b"final_offset", "released_timestamp_ms", b"released_timestamp_ms", "uploaded", b"uploaded"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "adopts", b"adopts", "forgets", b"forgets", "leader_epoch", b"leader_epoch", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "start_offset", b"start_offset", "topic_id", b"topic_id", "uploaded", b"uploaded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_final_offset", b"_final_offset", "_released_timestamp_ms", b"_released_timestamp_ms", "adopts", b"adopts", "final_offset", b"final_offset", "forgets", b"forgets", "leader_epoch", b"leader_epoch", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "start_offset", b"start_offset", "topic_id", b"topic_id", "uploaded", b"uploaded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__final_offset: _TypeAlias = _typing.Literal["final_offset"]  # noqa: Y015
+    _WhichOneofArgType__final_offset: _TypeAlias = _typing.Literal["_final_offset", b"_final_offset"]  # noqa: Y015
     _WhichOneofReturnType__released_timestamp_ms: _TypeAlias = _typing.Literal["released_timestamp_ms"]  # noqa: Y015
     _WhichOneofArgType__released_timestamp_ms: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__final_offset) -> _WhichOneofReturnType__final_offset | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__released_timestamp_ms) -> _WhichOneofReturnType__released_timestamp_ms | None: ...
 
 Global___TierChange: _TypeAlias = TierChange  # noqa: Y015

@@ -384,6 +384,7 @@ class MetadataRecord(_message.Message):
     SET_ASIDE_SWITCH_FIELD_NUMBER: _builtins.int
     PREDECESSORS_FIELD_NUMBER: _builtins.int
     REPLICA_GOAL_FIELD_NUMBER: _builtins.int
+    TOPIC_CLOSED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -512,6 +513,10 @@ class MetadataRecord(_message.Message):
     def replica_goal(self) -> Global___ReplicaGoalRecord:
         """The replication factor to which a topic grows. From feature level 30 on."""
 
+    @_builtins.property
+    def topic_closed(self) -> Global___TopicClosedRecord:
+        """Closes a topic whose deletion waits for its last uploads. From feature level 30 on."""
+
     def __init__(
         self,
         *,
@@ -546,12 +551,13 @@ class MetadataRecord(_message.Message):
         set_aside_switch: Global___SetAsideSwitchRecord | None = ...,
         predecessors: Global___PredecessorsRecord | None = ...,
         replica_goal: Global___ReplicaGoalRecord | None = ...,
+        topic_closed: Global___TopicClosedRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_closed", b"topic_closed", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "cluster_kafka_config", b"cluster_kafka_config", "coordinator_defaults", b"coordinator_defaults", "deletion_hold", b"deletion_hold", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "predecessors", b"predecessors", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "replica_goal", b"replica_goal", "set_aside_switch", b"set_aside_switch", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_closed", b"topic_closed", "topic_default", b"topic_default", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold", "set_aside_switch", "predecessors", "replica_goal"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder", "topic_default", "coordinator_defaults", "cluster_kafka_config", "deletion_hold", "set_aside_switch", "predecessors", "replica_goal", "topic_closed"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -932,6 +938,32 @@ class TopicRemovedRecord(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TopicRemovedRecord: _TypeAlias = TopicRemovedRecord  # noqa: Y015
+
+@_typing.final
+class TopicClosedRecord(_message.Message):
+    """A topic takes no more records, and is removed once the bucket has them all."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    CLOSED_AT_MS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    closed_at_ms: _builtins.int
+    """When its deletion was requested, in ms since 1970-01-01 UTC; above 0."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        closed_at_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closed_at_ms", b"closed_at_ms", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TopicClosedRecord: _TypeAlias = TopicClosedRecord  # noqa: Y015
 
 @_typing.final
 class PartitionRecord(_message.Message):
@@ -2075,6 +2107,7 @@ class TierRecord(_message.Message):
     FOLDER_FIELD_NUMBER: _builtins.int
     RELEASED_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     HAS_EXACT_START_FIELD_NUMBER: _builtins.int
+    IS_FINAL_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -2111,6 +2144,8 @@ class TierRecord(_message.Message):
     """A recovery or a repair has set start_offset, so a replica whose log starts above end_offset lacks records even if
     the pointer is empty. From feature level 17 on.
     """
+    is_final: _builtins.bool
+    """The topic is closed, and the bucket has all records of this partition. From feature level 30 on."""
     @_builtins.property
     def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierOutcome]:
         """The transactions that have records below end_offset and their marker at or above it."""
@@ -2136,10 +2171,11 @@ class TierRecord(_message.Message):
         folder: _builtins.str = ...,
         released_timestamp_ms: _builtins.int | None = ...,
         has_exact_start: _builtins.bool = ...,
+        is_final: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "released_timestamp_ms", b"released_timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "folder", b"folder", "generation", b"generation", "has_exact_start", b"has_exact_start", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms", "cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "folder", b"folder", "generation", b"generation", "has_exact_start", b"has_exact_start", "is_backup_only", b"is_backup_only", "is_final", b"is_final", "last_epoch", b"last_epoch", "manifest", b"manifest", "markers_end", b"markers_end", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "released_timestamp_ms", b"released_timestamp_ms", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__released_timestamp_ms: _TypeAlias = _typing.Literal["released_timestamp_ms"]  # noqa: Y015
     _WhichOneofArgType__released_timestamp_ms: _TypeAlias = _typing.Literal["_released_timestamp_ms", b"_released_timestamp_ms"]  # noqa: Y015
@@ -2189,19 +2225,25 @@ class TierFolderRecord(_message.Message):
 
     FOLDER_FIELD_NUMBER: _builtins.int
     DELETED_AT_MS_FIELD_NUMBER: _builtins.int
+    WAITS_FOR_BACKUP_FIELD_NUMBER: _builtins.int
     folder: _builtins.str
     """The folder's name in the cluster's folder."""
     deleted_at_ms: _builtins.int
     """When the topic was deleted, in ms since 1970-01-01 UTC; 0 = the folder has been emptied, and is forgotten."""
+    waits_for_backup: _builtins.bool
+    """The topic had no deadline for erasure, so the folder stays while the newest backup needs it. From feature
+    level 30 on.
+    """
     def __init__(
         self,
         *,
         folder: _builtins.str = ...,
         deleted_at_ms: _builtins.int = ...,
+        waits_for_backup: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted_at_ms", b"deleted_at_ms", "folder", b"folder"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted_at_ms", b"deleted_at_ms", "folder", b"folder", "waits_for_backup", b"waits_for_backup"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,8 +1,9 @@
-"""`streamctl` and the console say what deleting a tiered topic loses, and upload it on request."""
+"""`streamctl` and the console delete a tiered topic only once the bucket has its records."""
 
 from pathlib import Path
 
 import pytest
+from confluent_kafka.admin import AdminClient
 
 from streamkeep import blocking, testing
 from streamkeep_common.bucket_urls import folder_of
@@ -14,7 +15,7 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture(scope="module")
 def cluster():
-    with testing.Cluster(tier=True) as cluster:
+    with testing.Cluster(tier=True, kafka=True) as cluster:
         yield cluster
 
 
@@ -27,20 +28,24 @@ def fill(cluster, name):
     return lambda: any(f"record of {name}".encode() in each.read_bytes() for each in folder.glob("**/*.log"))
 
 
-def test_the_command_counts_the_records_and_uploads_them_only_on_request(cluster, tmp_path):
-    streamctl = Streamctl(tmp_path, cluster.bootstrap)
-    is_lost_uploaded, is_saved_uploaded = fill(cluster, "lost"), fill(cluster, "saved")
-    for flags in (("--dry-run", "--upload-first"), ("--yes",)):
-        assert "up to 5 records of topic 'lost'" in streamctl("topic", "delete", "lost", *flags).err
-    assert streamctl("topic", "delete", "saved", "--upload-first").err == "Deleted topic 'saved'.\n"
-    assert (is_lost_uploaded(), is_saved_uploaded()) == (False, True)
+def test_the_command_uploads_the_records(cluster, tmp_path):
+    streamctl, is_uploaded = Streamctl(tmp_path, cluster.bootstrap), fill(cluster, "saved")
+    assert streamctl("topic", "delete", "saved", "--dry-run").err == "Would delete topic 'saved'.\n"
+    assert not is_uploaded()
+    assert streamctl("topic", "delete", "saved", "--yes").err == "Deleted topic 'saved'.\n"
+    assert is_uploaded()
 
 
-def test_the_dialog_counts_the_records_and_offers_to_upload_them(cluster):
+def test_the_console_uploads_the_records(cluster):
     is_uploaded = fill(cluster, "shown")
     with running_console(cluster.bootstrap) as running:
         visitor = Visitor.by_link(running.console.link.url)
-        dialog = visitor.get("/topics/shown/losses").text
-        assert "up to 5 records" in dialog and 'name="upload_first"' in dialog
-        visitor.post("/topics/shown/delete", confirm="shown", upload_first="on")
+        assert visitor.get("/topics/shown/losses").status == 200
+        visitor.post("/topics/shown/delete", confirm="shown")
         assert is_uploaded() and visitor.get("/topics/shown/losses").status == 404
+
+
+def test_kafkas_api_uploads_the_records(cluster):
+    is_uploaded, admin = fill(cluster, "foreign"), AdminClient({"bootstrap.servers": cluster.kafka_bootstrap})
+    admin.delete_topics(["foreign"])["foreign"].result()
+    assert is_uploaded() and "foreign" not in admin.list_topics().topics

@@ -77,6 +77,7 @@ class Coordinator:
                 self.machine.rng,
                 defaults=TopicDefaults(),
                 active_tasks=self.active_tasks,
+                clock=self.machine.clock,
             ).service(),
             SessionService(
                 self.controller,

@@ -150,15 +150,17 @@ class TopicHandlers(Handlers):
             _DUPLICATE if (each.name, each.topic_id) in duplicates else self._deletable(each, call)
             for each in topics
         ]
+        timeout_ms = bounded_timeout_ms(request.timeout_ms)
         results = await self._forwarder.change_topics(
             methods.DELETE_TOPICS,
             lambda some: native.DeleteTopicsRequest(
                 names=[each for each in some if isinstance(each, str)],
                 topic_ids=[each for each in some if isinstance(each, bytes)],
+                wait_ms=timeout_ms * 4 // 5,  # so that the client still learns what its deletion waits for
             ),
             items,
             call.info,
-            timeout_ms=bounded_timeout_ms(request.timeout_ms),
+            timeout_ms=timeout_ms,
         )
         return DeleteTopicsResponse(responses=[_deleted(*each) for each in zip(topics, results, strict=True)])
 

@@ -385,19 +385,11 @@ def add_partitions(
 
 @topic.command()
 @click.argument("names", metavar="TOPIC|PATTERN...", nargs=-1, required=True, shell_complete=complete_topic)
-@click.option(
-    "--upload-first",
-    is_flag=True,
-    help="First upload what the bucket lacks of tiered topics, so that `backup restore --latest` can bring "
-    "it back. If that fails, nothing is deleted.",
-)
 @yes_option
 @dry_run_option
 @list_options
 @pass_invocation
-def delete(
-    invocation: Invocation, /, *, names: tuple[str, ...], upload_first: bool, yes: bool, dry_run: bool
-) -> None:
+def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_run: bool) -> None:
     """Delete topics and all their records. Asks for confirmation on a terminal.
 
     \b
@@ -406,9 +398,10 @@ def delete(
 
     A name may contain the wildcards `*`, `?` or `[...]`. Quote it so that the shell does not expand them.
     A pattern leaves out the cluster's own topics, unless it starts with `__` as they do.
+
+    A topic with tier=on first uploads what the bucket lacks, so that `backup restore` can bring it all back.
     """
     from streamctl.commands.topic.changes import check_deleted, deletion_question, deletion_table
-    from streamctl.commands.topic.uploading import offer_upload, upload
     from streamctl.connection import ask
     from streamctl.reports.affected_jobs import topic_deletion_warnings
     from streamctl.selection.topic_names import listed
@@ -419,12 +412,8 @@ def delete(
     ):
         note(warning)
     chosen = [topic.name for topic in topics]
-    if dry_run or not upload_first:
-        upload_first = offer_upload(invocation, chosen, may_ask=not (yes or dry_run))
     if not dry_run:
         confirm_change(invocation, deletion_question(topics), yes=yes)
-    if upload_first:
-        upload(invocation, chosen)
     outcomes = ask(invocation, lambda cluster: cluster.admin.delete_topics(chosen, validate_only=dry_run))
     deleted = [outcome for outcome in outcomes if not outcome.HasField("error")]
     if dry_run or invocation.is_data:

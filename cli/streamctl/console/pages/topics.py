@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -19,7 +18,6 @@ from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.affected_jobs import record_deletion_warnings, topic_deletion_warnings
-from streamctl.reports.pending_uploads import pending_uploads, upload_failure, upload_pending
 from streamctl.reports.record_deletions import (
     Deletion,
     apply_deletions,
@@ -32,7 +30,6 @@ from streamctl.reports.setting_losses import losses_of_change
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
 from streamctl.selection.offset_grammar import Kind, Position
 from streamctl.text import setting_text, size_text
-from streamkeep import StreamkeepError
 from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep_common.holds import ends_hold
 from streamkeep_common.settings.topic import TOPIC_SETTINGS
@@ -40,8 +37,6 @@ from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
 
-_UPLOAD_S = 50.0
-"""How long a deletion waits for uploads. Proxies commonly end a request after a minute."""
 
 _COLUMNS = ("TOPIC", "STATE", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "RECORDS/S", "GROUPS")
 
@@ -243,30 +238,14 @@ async def empty(visit: Visit) -> Done:
 
 @section.route("GET", "/topics/{topic}/losses")
 async def losses(visit: Visit) -> Response:
-    """Count the jobs that deleting the topic would drop, and the records that the bucket lacks."""
+    """Count the jobs that deleting the topic would drop."""
     topic = await visit.cluster.topic(visit.topic)
     warnings = await topic_deletion_warnings(visit.cluster, [topic.name])
-    pending = await pending_uploads(visit.cluster, [topic.name])
-    values = {"warnings": [*warnings, *pending.warnings], "can_upload": pending.can_be_uploaded}
-    return HTMLResponse(visit.render("parts/topic_losses.html", **values))
-
-
-async def _upload_first(visit: Visit) -> None:
-    try:
-        async with asyncio.timeout(_UPLOAD_S):
-            await upload_pending(visit.cluster, [visit.topic])
-    except TimeoutError:
-        raise CommandError(
-            "nothing was deleted, because the upload is still running; try again later"
-        ) from None
-    except StreamkeepError as error:
-        raise upload_failure(error) from error
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 
 @section.action("/topics/{topic}/delete")
 async def delete(visit: Visit) -> Done:
     visit.confirm(visit.topic)
-    if visit.text("upload_first"):
-        await _upload_first(visit)
     await visit.cluster.admin.delete_topic(visit.topic)
     return Done(f"Deleted topic {visit.topic}.", section.path)

@@ -15,8 +15,9 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import ClusterImage, apply
 from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_coordinator.metadata import Decision
-from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
+from streamkeep_coordinator.metadata.change import alter_topic_settings
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
+from streamkeep_coordinator.metadata.deletion import delete_topics
 from streamkeep_coordinator.metadata.internal_topics import (
     add_replicas,
     create_internal_topic,
