@@ -28,6 +28,10 @@ class MessageTooLargeError(RefusedError):
     """Even when it is compressed, the message does not fit into a record."""
 
 
+class BindingTimeoutError(exceptions.OperationalError):
+    """A binding could not be stored in time. A consumer connects again, while a sender gives up."""
+
+
 @contextmanager
 def as_kombu_errors() -> Iterator[None]:
     """Turn the SDK's errors into the transport's."""

@@ -10,10 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kombu.exceptions import OperationalError
+
 from streamkeep.blocking import Client, Consumer, Record
 from streamkeep.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_celery.deadlines import within
-from streamkeep_celery.errors import RefusedError
+from streamkeep_celery.errors import BindingTimeoutError, RefusedError
 from streamkeep_celery.names import OwnTopic
 from streamkeep_celery.revocations import Revocations
 from streamkeep_celery.routes import Binding, implied_binding
@@ -79,7 +81,8 @@ class Bindings(_Copy):
         self.ttls_ms: dict[str, int] = {}
         """The `message_ttl` of the queues that this process has declared with one."""
         self._declared: dict[Binding, None] = {}
-        self._stored: set[Binding] = set()
+        self._stored: dict[Binding, int] = {}
+        """The timestamp of each binding's latest record."""
         self._refused: set[Binding] = set()
         self._private: set[Binding] = set()
         """The declared bindings that this client may not store."""
@@ -91,7 +94,7 @@ class Bindings(_Copy):
             return
         try:
             if not self._is_known_to_be_stored(binding):
-                self._write([binding])
+                self.write([binding])
         except (AuthorizationFailedError, RefusedError) as error:
             self._private.add(binding)
             # Every caller declares the direct binding of its queue, although it sends to the queue's name.
@@ -140,10 +143,22 @@ class Bindings(_Copy):
             self._catch_up(0)
             missing = [each for each in bindings if each not in self._stored]
         if missing:
-            self._write(missing)
+            self.write(missing)
 
-    def _write(self, bindings: list[Binding]) -> None:
-        self._topics.send_records(self._own, {json.dumps(each).encode(): b"" for each in bindings})
+    def write(self, bindings: list[Binding]) -> None:
+        """Store the bindings, even if they are stored already."""
+        try:
+            self._topics.send_records(self._own, {json.dumps(each).encode(): b"" for each in bindings})
+        except RefusedError:
+            raise
+        except OperationalError as error:
+            raise BindingTimeoutError(str(error)) from error
+
+    def timestamps_ms(self) -> dict[Binding, int]:
+        """Return when each stored binding was last written."""
+        with self._lock:
+            self._catch_up(0)
+            return dict(self._stored)
 
     def share(self, bindings: Iterable[Binding]) -> None:
         """Store the bindings that route a task, because its worker sends each retry by the same route."""
@@ -174,7 +189,7 @@ class Bindings(_Copy):
             self._declared.pop(each, None)
         with self._lock:
             self._catch_up(0)
-            stored = self._stored.intersection(bindings)
+            stored = self._stored.keys() & bindings
         if stored:
             self._topics.send_records(self._own, {json.dumps(each).encode(): None for each in stored})
 
@@ -184,8 +199,11 @@ class Bindings(_Copy):
     def _apply(self, record: Record[bytes, bytes]) -> None:
         match _parsed(record.key):
             case [str(exchange), str(exchange_type), str(pattern), str() | None as queue]:
-                change = self._stored.discard if record.value is None else self._stored.add
-                change(Binding(exchange, exchange_type, pattern, queue))
+                binding = Binding(exchange, exchange_type, pattern, queue)
+                if record.value is None:
+                    self._stored.pop(binding, None)
+                else:
+                    self._stored[binding] = record.timestamp_ms
             case _:
                 _logger.warning(
                     "offset %d of '%s' is no binding, and is ignored", record.offset, record.topic

@@ -10,6 +10,7 @@ allows. A worker may return under its name, so it keeps its own queue if anybody
 from __future__ import annotations
 
 import logging
+import time
 
 from kombu.exceptions import OperationalError
 
@@ -17,6 +18,10 @@ from streamkeep.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.routes import Binding, is_worker_direct
 
+GRACE_MS = 60_000
+"""A client may consume from its queue for replies only while it waits for one. Others leave that queue alone
+for between half of this time and all of it after each use.
+"""
 _NOTE = "auto_delete"
 """The exchange type of a note. It routes nothing in any release, since its exchange has no name."""
 
@@ -25,9 +30,16 @@ _logger = logging.getLogger(__name__)
 
 def note_consumer(cluster: Cluster, queue: str) -> None:
     """Call this after joining a temporary queue, which is then safe from deletion."""
-    cluster.bindings.store([Binding("", _NOTE, "", queue)])
-    noted = {each.queue for each in cluster.bindings.known() if each.exchange_type == _NOTE and each.queue}
-    delete_unused(cluster, noted - {queue}, are_own=False)
+    now_ms = time.time() * 1_000  # noqa: TID251 - a record's timestamp is from the wall clock
+    ages_ms = {
+        each.queue: now_ms - written_ms
+        for each, written_ms in cluster.bindings.timestamps_ms().items()
+        if each.exchange_type == _NOTE and each.queue is not None
+    }
+    if ages_ms.pop(queue, GRACE_MS) >= GRACE_MS / 2:
+        cluster.bindings.write([Binding("", _NOTE, "", queue)])
+    others = {name for name, age_ms in ages_ms.items() if age_ms >= GRACE_MS or is_worker_direct(name)}
+    delete_unused(cluster, others, are_own=False)
 
 
 def delete_unused(cluster: Cluster, queues: set[str], *, are_own: bool) -> None:

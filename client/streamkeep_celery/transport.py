@@ -14,7 +14,7 @@ from streamkeep_celery.channel import Channel
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.declarations import Declarations
 from streamkeep_celery.doorbell import Doorbell
-from streamkeep_celery.errors import ClusterUnavailableError, as_kombu_errors
+from streamkeep_celery.errors import BindingTimeoutError, ClusterUnavailableError, as_kombu_errors
 from streamkeep_celery.options import DEFAULT_PORT, Options
 from streamkeep_celery.routes import EXCHANGE_TYPES
 from streamkeep_celery.sides import Ordering
@@ -77,7 +77,8 @@ class Transport(base.Transport):
     driver_type = driver_name = "streamkeep"
     default_port = DEFAULT_PORT
     implements = base.Transport.implements.extend(asynchronous=True, exchange_type=EXCHANGE_TYPES)
-    connection_errors = recoverable_connection_errors = base.Transport.connection_errors
+    recoverable_connection_errors = base.Transport.connection_errors
+    connection_errors = (*recoverable_connection_errors, BindingTimeoutError)
     recoverable_channel_errors = ()
 
     @property

@@ -13,7 +13,7 @@ from kombu.exceptions import OperationalError
 
 from streamkeep.blocking import Admin
 from streamkeep.testing import Cluster
-from streamkeep_celery import RefusedError, channel
+from streamkeep_celery import RefusedError, channel, temporary
 from streamkeep_celery.cluster import close_clusters
 from tests.support.celery_workers import url_of
 from tests.support.documents import TIMEOUT_S
@@ -115,12 +115,15 @@ def test_a_workers_own_queue_outlasts_it_only_if_it_has_got_tasks(cluster, conne
     assert queues_of(cluster, connection) == []
 
 
-def test_the_queue_of_a_killed_consumer_goes_when_the_next_one_starts(cluster, connection):
+def test_the_queue_of_a_killed_consumer_goes_when_a_later_one_starts(cluster, connection, monkeypatch):
     killed = in_another_process(connection)
     killed.Consumer([Queue("first", auto_delete=True)]).consume()
     killed.default_channel.close()  # It leaves the queue, and does nothing more.
     connection.Consumer([Queue("second", auto_delete=True)]).consume()
-    assert queues_of(cluster, connection) == ["second", "second"]
+    assert set(queues_of(cluster, connection)) == {"first", "second"}  # Its consumer may only be pausing.
+    monkeypatch.setattr(temporary, "GRACE_MS", 0)
+    connection.Consumer([Queue("third", auto_delete=True)]).consume()
+    assert set(queues_of(cluster, connection)) == {"second", "third"}
     killed.close()
 
 
@@ -205,6 +208,31 @@ def test_the_results_of_an_ended_thread_leave_memory_and_can_still_be_read(conne
     send(connection, "last", ended.name, correlation_id="3")
     assert receive(connection, ended, 2) == ["late", "last"]
     assert ended(connection).get(no_ack=True) is None
+
+
+def test_a_late_reader_gets_the_results_that_retention_has_left(cluster, connection):
+    results = Queue(oid_from(object), auto_delete=True)
+    results(connection).declare()
+    for body in ("gone", "also gone"):
+        send(connection, body, results.name, correlation_id="1")
+    with Admin(cluster.bootstrap) as admin:
+        admin.delete_records({(f"{connection.virtual_host}._replies", 0): -1}).values_or_raise()
+    assert results(connection).get(no_ack=True) is None
+    send(connection, "new", results.name, correlation_id="2")
+    assert receive(connection, results) == ["new"]
+
+
+def test_a_declaration_in_an_outage_makes_a_consumer_connect_again_and_a_sender_give_up():
+    options = {"producer": {"delivery_timeout_ms": 1_000}}
+    with Cluster() as cluster, Connection(url_of(cluster), transport_options=options) as connection:
+        Queue("first", "orders")(connection).declare()
+        cluster.kill_broker(1)
+        attempts = []
+        policy = {"errback": lambda *_: attempts.append(1), "max_retries": 1}
+        with pytest.raises(connection.connection_errors) as failure:
+            send(connection, 1, declare=[Queue("second", "orders")], retry=True, retry_policy=policy)
+        assert isinstance(failure.value, OperationalError) and attempts == []
+        close_clusters()
 
 
 def test_a_send_gives_up_after_its_own_timeout():
