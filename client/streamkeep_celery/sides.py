@@ -20,9 +20,9 @@ LOWEST_PRIORITY = 9
 FAR = timedelta(hours=1)
 FARTHEST = timedelta(days=365)
 _BANDS = {
-    "--due-in-days": timedelta(days=7),
-    "--due-in-weeks": timedelta(days=60),
-    "--due-in-months": FARTHEST,
+    "--eta-days": timedelta(days=7),
+    "--eta-weeks": timedelta(days=60),
+    "--eta-months": FARTHEST,
 }
 """A topic keeps everything from its oldest waiting task on, so it gets only tasks that wait about as long."""
 _PRIORITIES = {f"--priority-{step}": step for step in range(1, LOWEST_PRIORITY + 1)}

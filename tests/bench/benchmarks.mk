@@ -54,7 +54,7 @@ bench-idle: setup ## What idle queues, group members and stopped readers cost a 
 bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PAIRS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PAIRS),--pairs $(PAIRS)) $(if $(PEERS),--peers $(PEERS))
 
-bench-celery: setup ## A Celery worker on Streamkeep, Redis and RabbitMQ; needs micromamba (TASKS, ROUNDS, PEERS=none)
+bench-celery: setup ## A Celery worker on Streamkeep, Redis and RabbitMQ; needs micromamba (TASKS, ROUNDS, PEERS=redis or none)
 	$(BIN)/python -m tests.bench.celery_brokers $(if $(TASKS),--tasks $(TASKS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-schedule: setup ## What a million jobs with due times cost a queue (JOBS, ROUNDS, FIXED=1 for one delay)

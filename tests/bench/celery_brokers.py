@@ -1,6 +1,6 @@
 """How fast one Celery worker works off a backlog on Streamkeep, on Redis and on RabbitMQ's quorum queue.
 
-The worker has two children and `acks_late`, and its task appends a line to a file. Streamkeep and RabbitMQ
+The worker has two children, and its task appends a line to a file. Streamkeep and RabbitMQ
 have three nodes, and flush each task before `delay` returns. Redis is one node with its default settings.
 """
 
@@ -25,8 +25,8 @@ from tests.support.celery_workers import Shop, stop, url_of
 from tests.support.ports import HOST
 
 OURS, REDIS, RABBITMQ = "Streamkeep", "Redis", "RabbitMQ quorum queue"
-MULTIPLIERS = (4, 100)
-"""Celery's default prefetch, and one that hides a broker's latency."""
+CASES = ((True, 4), (True, 100), (False, 4))
+"""`acks_late`, and the prefetch multiplier: Celery's default, or one that hides a broker's latency."""
 TIMED_CALLS = 200
 SENDERS = 16
 POLL_S = 0.2
@@ -53,12 +53,12 @@ def wait_for_tasks(shop, worker, count):
         time.sleep(POLL_S)
 
 
-def one_round(name, shop, count, multiplier):
+def one_round(name, shop, count, settings):
     """Return the tasks a second, from the end of the first task to that of the last, and a call's time."""
     shop.ledger.write_text("")
     command = [sys.executable, "-m", __spec__.name, "--send", f"--tasks={count}"]
     call_s = json.loads(subprocess.check_output(command, env=shop.environment()))
-    worker = shop.worker("worker", *QUIET, is_awaited=False, worker_prefetch_multiplier=multiplier)
+    worker = shop.worker("worker", *QUIET, is_awaited=False, **settings)
     wait_for_tasks(shop, worker, 1)
     stopwatch = Stopwatch()
     wait_for_tasks(shop, worker, count)
@@ -70,14 +70,15 @@ def one_round(name, shop, count, multiplier):
     return (count - 1) / (max(times_s) - min(times_s)), call_s
 
 
-def start_brokers(stack, folder, *, with_peers):
+def start_brokers(stack, folder, peers):
     """Return the application on each broker."""
     for name in (OURS, REDIS, RABBITMQ):
         (folder / name).mkdir()
     settings = {OURS: {"broker_url": url_of(stack.enter_context(started(folder / OURS, nodes=3)))}}
-    if with_peers:
+    if peers != "none":
         port = stack.enter_context(celery_peers.redis(folder / REDIS))
         settings[REDIS] = {"broker_url": f"redis://{HOST}:{port}"}
+    if peers == "all":
         (rabbit_home := folder / "rabbitmq").mkdir()
         urls = stack.enter_context(queue_servers.rabbitmq_cluster(rabbit_home))
         for url in urls:  # A queue has replicas only on the nodes that are up when it is declared.
@@ -94,10 +95,11 @@ def start_brokers(stack, folder, *, with_peers):
     }
 
 
-def compare(shops, options, multiplier):
-    print(f"worker_prefetch_multiplier={multiplier}")
+def compare(shops, options, acks_late, multiplier):
+    print(f"task_acks_late={acks_late}, worker_prefetch_multiplier={multiplier}")
+    settings = {"task_acks_late": acks_late, "worker_prefetch_multiplier": multiplier}
     rounds = [
-        {name: one_round(name, shop, options.tasks, multiplier) for name, shop in shops.items()}
+        {name: one_round(name, shop, options.tasks, settings) for name, shop in shops.items()}
         for _ in range(options.rounds)
     ]
     medians = {}
@@ -107,7 +109,7 @@ def compare(shops, options, multiplier):
         spread = f"({min(rates):,.0f} to {max(rates):,.0f})"
         call = f"delay() {statistics.median(calls_s) * 1_000:.2f} ms"
         print(f"  {name:<24}{medians[name]:>8,.0f} tasks/s {spread:<20}{call}", flush=True)
-    for name, target in ((REDIS, 0.9), (RABBITMQ, 1)):
+    for name, target in ((REDIS, 1.5 if acks_late else 1), (RABBITMQ, 1)):
         if name in medians:
             ratio = medians[OURS] / medians[name]
             print(f"  {ratio:.2f} times {name} (target: {target}, {'met' if ratio >= target else 'MISSED'})")
@@ -118,19 +120,20 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=5_000)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--peers", choices=("all", "none"), default="all")
+    parser.add_argument("--peers", choices=("all", "redis", "none"), default="all")
     parser.add_argument("--send", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.send:
         send_tasks(options.tasks)
         return
-    if with_peers := options.peers == "all":
+    if options.peers != "none":
         celery_peers.install()
+    if options.peers == "all":
         queue_servers.install_rabbitmq()
     with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
-        shops = start_brokers(stack, Path(home), with_peers=with_peers)
-        for multiplier in MULTIPLIERS:
-            compare(shops, options, multiplier)
+        shops = start_brokers(stack, Path(home), options.peers)
+        for case in CASES:
+            compare(shops, options, *case)
 
 
 if __name__ == "__main__":

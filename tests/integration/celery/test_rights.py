@@ -50,6 +50,11 @@ def test_a_caller_can_only_send_and_is_told_how_to_create_what_is_missing(tmp_pa
             shop.send("mark", "first", countdown=0.1)
             worker = shop.worker("one", "--task-events", broker_url=url("shop-worker"))
             shop.wait_for("first")
+            shop.send("mark", "far", countdown=86_400)
+            shop.send("mark", "low", priority=9)
+            shop.wait_for("low")
+            sides = {each.name for each in admin.list_topics() if "--" in each.name}
+            assert sides == {"celery.celery--eta-days", "celery.celery--priority-9"}
             assert shop.app.control.ping(timeout=TIMEOUT_S, limit=1)
             shop.app.control.revoke("some-id")
             with pytest.raises(RefusedError, match="_bindings"):  # Other queues may be bound too.
@@ -64,6 +69,6 @@ def test_a_caller_can_only_send_and_is_told_how_to_create_what_is_missing(tmp_pa
                 for queue in ("celery", "hidden"):
                     with pytest.raises(RefusedError):
                         connection.default_channel.queue_purge(queue)
-            assert "Purged 1 message" in shop.run("purge", "-f", broker_url=url("shop-admin")).stdout
+            assert "Purged 2 messages" in shop.run("purge", "-f", broker_url=url("shop-admin")).stdout
             with shop.app.connection(url("shop-web", "wrong")) as connection, pytest.raises(RefusedError):
                 connection.connect()

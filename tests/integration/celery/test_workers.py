@@ -124,7 +124,7 @@ def test_a_killed_workers_tasks_move_and_its_successor_knows_what_is_revoked(sho
     if "sync complete" in shop.log("second"):  # Celery waits only a second for the answers.
         revoked = shop.app.control.inspect(timeout=TIMEOUT_S, limit=1).revoked()
         assert revoked == {"second@test": ["some-id"]}
-    assert admin.describe_queue(f"{prefix}celery--due-in-days").waiting == 1
+    assert admin.describe_queue(f"{prefix}celery--eta-days").waiting == 1
 
 
 def test_a_task_with_an_eta_stays_revoked_although_no_worker_has_heard_of_that(shop):
