@@ -48,7 +48,13 @@ from streamkeep_common.tier.keeping import needed_since_ms
 from streamkeep_common.tier.manifests import first_to_be_archived
 from streamkeep_proto.v1.backup_pb2 import BackupDefaults, BackupScope, StoredBackup
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTierResponse, LeaseBackupRequest, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import BACKUP_NOT_NEEDED, BACKUP_PARTIAL, BACKUP_WHOLE, TierRecord
+from streamkeep_proto.v1.metadata_pb2 import (
+    BACKUP_FAILED,
+    BACKUP_NOT_NEEDED,
+    BACKUP_PARTIAL,
+    BACKUP_WHOLE,
+    TierRecord,
+)
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
 
 MAX_WAIT_S: Final = 1_800.0
@@ -117,7 +123,8 @@ async def create_backup(
             backup = await creation.run(wait_s, require_erasure=require_erasure)
             is_made = True
             verdict = verdict_of(backup.info, (), follows_another=creation.is_empty_replacement)
-            attempt.outcome = _OUTCOMES[verdict]
+            # Nobody has chosen to leave out what ACLs hide, so health must not pass over that.
+            attempt.outcome = BACKUP_FAILED if backup.stored.scope.has_hidden_topics else _OUTCOMES[verdict]
             ending.is_complete = await _counts(archive, backup, verdict)
         finally:
             try:

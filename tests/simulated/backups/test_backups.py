@@ -273,7 +273,7 @@ async def test_a_backup_warns_of_the_topics_that_acls_hide(world):
         patch.object(ClusterAdmin, "list_topics", visible),
     ):
         (warning,) = (await world.back_up()).warnings
-        assert "secret" in warning
+        assert "secret" in warning and (await world.east.admin.describe_tier()).last_attempt == "failed"
         assert not (await world.back_up(exclude=["secret"])).warnings
         await world.east.admin.create_topic("local-secret", partitions=1, settings={"tier": "off"})
         (warning,) = (await world.back_up(exclude=["secret"])).warnings

@@ -27,7 +27,7 @@ from streamctl.invocation import (
     "--from",
     "source",
     metavar="URL",
-    help="Read the backup from there: the vault, one cluster's folder, or this computer's mount of the bucket.",
+    help="Read the backup from there: the vault, one cluster's folder, or a local mount of the bucket.",
 )
 @latest_option
 @click.option("--skip-missing", is_flag=True, help="Leave out the records of missing or damaged objects.")
