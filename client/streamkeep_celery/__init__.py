@@ -18,7 +18,7 @@ from streamkeep_celery.transport import Transport
 __all__ = ["ClusterUnavailableError", "RefusedError", "Transport", "UnroutableError"]
 
 
-def _prepare_worker(**_details: object) -> None:
+def _prepare_worker(sender: object, **_details: object) -> None:
     """Celery calls this before it decides which of a worker's steps to run."""
     from celery.worker.consumer import Gossip, Mingle
 
@@ -26,7 +26,9 @@ def _prepare_worker(**_details: object) -> None:
     # tasks are revoked.
     Mingle.compatible_transports.add(Transport.driver_type)
     Gossip.compatible_transports.add(Transport.driver_type)
-    cluster.THIS_PROGRAM.is_worker, cluster.THIS_PROGRAM.main_pid = True, os.getpid()
+    # A test's worker shares its process with the test, whose calls must not wait out an outage.
+    if type(sender).__module__ != "celery.contrib.testing.worker":
+        cluster.THIS_PROGRAM.is_worker, cluster.THIS_PROGRAM.main_pid = True, os.getpid()
 
 
 def _prepare_child(**_details: object) -> None:

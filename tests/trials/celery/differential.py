@@ -27,7 +27,6 @@ from streamkeep.testing import Cluster
 from tests.support import celery_peers
 from tests.support.celery_shop import ODD_NAME
 from tests.support.celery_workers import Shop, kill, stop, url_of
-from tests.support.documents import TIMEOUT_S
 from tests.support.ports import HOST
 from tests.support.web_services import until
 from tests.trials.celery import steps
@@ -90,6 +89,7 @@ class Side:
         self._send(backlog)
         self._revoke(backlog)
         worker = self._start_worker()
+        self._wait_for_commands()  # On Redis, a worker with gevent misses the first ones.
         self._revoke(later)  # Whether a revocation overtakes a task that is on its way is a matter of luck.
         self._wait_for_commands()
         worker = getattr(self, f"_deploy_{self.setup.deployment}")(worker, later)
@@ -117,7 +117,7 @@ class Side:
         return self.shop.worker(f"worker-{self._workers}", *options)
 
     def _wait_for_commands(self):
-        assert self.app.control.ping(timeout=TIMEOUT_S, limit=1), "the worker does not answer"
+        until(lambda: self.app.control.ping(timeout=2, limit=1))
 
     def _deploy_none(self, worker, calls):
         self._send(calls)

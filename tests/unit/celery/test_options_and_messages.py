@@ -6,11 +6,14 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+from celery import signals
+from celery.contrib.testing import worker as testing_worker
+from celery.worker import WorkController
 from kombu import Connection
 from kombu.common import oid_from
 from kombu.utils import uuid
 
-from streamkeep_celery import RefusedError, envelopes, letters
+from streamkeep_celery import RefusedError, cluster, envelopes, letters
 from streamkeep_celery.arguments import check_arguments, message_ttl_ms
 from streamkeep_celery.options import Options
 from streamkeep_celery.routes import is_for_results
@@ -129,3 +132,10 @@ def test_pieces_are_joined_among_others_and_never_without_their_beginning(monkey
             assembler.add(SimpleNamespace(value=value, headers=headers, timestamp_ms=7, offset=offset))
         )
     assert list(filter(None, found)) == [(b"fgh", 7, 2), (b"whole", 7, 4), (b"abcde", 7, 1)]
+
+
+def test_a_worker_inside_a_test_leaves_the_test_a_caller(monkeypatch):
+    monkeypatch.setattr(cluster, "THIS_PROGRAM", cluster.Program())
+    for kind, is_worker in [(testing_worker.TestWorkController, False), (WorkController, True)]:
+        signals.worker_init.send(sender=object.__new__(kind))
+        assert cluster.THIS_PROGRAM.is_worker is is_worker
