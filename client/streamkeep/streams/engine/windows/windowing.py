@@ -15,7 +15,7 @@ from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import LATE, PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
+from streamkeep.streams.engine.reducers import CountReducer, Fail, MismatchError, with_error_policy
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import Changes, split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
@@ -76,7 +76,8 @@ class WindowOperator(ClosingOperator):
         """Emit window results if they are of the kind that the user asked for with `emit=`. `final` says
         whether these are the final results of closed windows or running updates.
         """
-        if final != self.window.emits_updates and (batch := self._batch_of(results, self.reducer.result)):
+        value_of = int if type(self.reducer) is CountReducer else self.reducer.result  # That is faster.
+        if final != self.window.emits_updates and (batch := self._batch_of(results, value_of)):
             self.emit(batch)
 
     def _batch_of(self, results: Sequence[Result], value_of: Callable[[Any], Any]) -> Columns | None:
@@ -88,9 +89,10 @@ class WindowOperator(ClosingOperator):
             return None
         keys, starts, ends, states, times = zip(*results, strict=True)
         values = list(map(Window, starts, ends, map(value_of, states)))
-        return Columns(
-            list(map(self.step.key.decode, keys)), values, times, headers=self._lead_in_headers(results)
-        )
+        codec = self.step.key
+        is_text = codec.name == "str" and codec.null_key not in keys  # It then needs no Python call.
+        decoded = list(map(bytes.decode if is_text else codec.decode, keys))
+        return Columns(decoded, values, times, headers=self._lead_in_headers(results))
 
     def _lead_in_headers(self, results: Sequence[Result]) -> list[Headers] | None:
         """Mark the results that were emitted before a reset, and that only later windows need again. A step
@@ -279,7 +281,8 @@ class FixedWindows(WindowOperator):
 
     def _delete(self, start: int) -> None:
         self._changed.pop(start, None)
-        self._size_bytes -= self._sizes.pop(start, 0)
+        if self._sizes:
+            self._size_bytes -= self._sizes.pop(start, 0)
         for key in self._stored.pop(start):
             self.store.put(timed_key(start, key), None)
 
