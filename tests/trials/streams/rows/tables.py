@@ -171,9 +171,8 @@ def _totals(table, group):
         )
 
     names = ", ".join(group)
-    # The total of no values is 0 in Streams.
     query = f"""
-        select {names}, count(*) orders, count(distinct token) buyers, coalesce(sum(price), 0) revenue,
+        select {names}, count(*) orders, count(distinct token) buyers, sum(price) revenue,
             min(price) cheapest, max(day) latest
         from {table.name} group by {names}"""
     key_type = tuple[*_types(group)] if len(group) > 1 else _types(group)[0]
