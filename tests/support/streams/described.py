@@ -82,14 +82,8 @@ def run(case, *, partitions=1, repartitions=(), restarts=(), keyless=None):
     through a repartition topic, and `restarts` those of the records after which the application restarts.
     The Counter `keyless` gets the number of records that have failed in each step for lack of a key.
     """
-    app, built = App("described", errors="skip" if keyless is None else "failed"), []
-    for number, node in enumerate(case.nodes):
-        inputs = [built[each] for each in node.get("inputs", ())]
-        if number in repartitions:
-            inputs = [_repartitioned(each) if isinstance(each, Stream) else each for each in inputs]
-        built.append(_build(app, node, f"n{number}", *inputs))
-        if node["op"] != "global":
-            built[-1].to(f"out-{number}")
+    app = App("described", errors="failed")
+    built = _build_all(app, case, repartitions)
     with app.test(partitions=partitions) as test:
         logging.disable(logging.WARNING)
         try:
@@ -103,12 +97,29 @@ def run(case, *, partitions=1, repartitions=(), restarts=(), keyless=None):
             test.end()
         finally:
             logging.disable(logging.NOTSET)
-        for headers in () if keyless is None else (dict(each.headers) for each in test.records("failed")):
-            keyless[headers["error.step"]] += b"has no key" in headers["error.message"]
+        if keyless is not None:
+            keyless.update(_steps_without_key(test))
         return [
             None if node["op"] == "global" else _result(node, each, early.get(n, test.records(f"out-{n}")))
             for n, (node, each) in enumerate(zip(case.nodes, built, strict=True))
         ]
+
+
+def _steps_without_key(test):
+    letters = (dict(each.headers) for each in test.records("failed"))
+    return [each["error.step"] for each in letters if b"has no key" in each["error.message"]]
+
+
+def _build_all(app, case, repartitions):
+    built = []
+    for number, node in enumerate(case.nodes):
+        inputs = [built[each] for each in node.get("inputs", ())]
+        if number in repartitions:
+            inputs = [_repartitioned(each) if isinstance(each, Stream) else each for each in inputs]
+        built.append(_build(app, node, f"n{number}", *inputs))
+        if node["op"] != "global":
+            built[-1].to(f"out-{number}")
+    return built
 
 
 def _repartitioned(stream):

@@ -83,6 +83,10 @@ def _record_keys(backend: Backend, offset: int) -> Iterable[bytes]:
     return (key[offset:] for key in backend if not key.startswith(RESERVED))
 
 
+def _readers(step: Step) -> list[Step]:
+    return [each for each in step.upstream(within_task=True) if each.role in READING]
+
+
 def _has_variants(step: Step) -> bool:
     return step.key.canonical is not None and step.key.type is not int
 
@@ -100,10 +104,7 @@ class KeyPlaces:
         self._step = step
         self._app = app
         self._partitions = partitions
-        self.readers = [
-            [each for each in source.upstream(within_task=True) if each.role in READING]
-            for source in step.inputs
-        ]
+        self.readers = list(map(_readers, step.inputs))
         roles = {each.role for side in self.readers for each in side}
         self.is_repartitioned = Role.RECEIVE in roles
         joins_source = len(step.inputs) > 1 and Role.SOURCE in roles

@@ -62,7 +62,7 @@ class Reducer(ABC):
     empty_state: Any = None
     """A state whose result is that of no records, if the reducer has one."""
     compared: Sequence[Callable[[Any], Any] | None] = ()
-    """The `of` of each aggregate that `orders_undeclared`."""
+    """As `compared_by` returns."""
 
     @abstractmethod
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail, /) -> Any:
@@ -211,7 +211,7 @@ class AggReducer(Reducer):
             if each.kind in _COMPARING
         ]
         self.can_mismatch = bool(self._expected)
-        self.compared = [each.of for each in self._aggregates if orders_undeclared(each)]
+        self.compared = compared_by(self._aggregates)
         types = (each.state_type(kind) for each, kind in zip(self._aggregates, inputs, strict=True))
         self.state_type = GenericAlias(tuple, tuple(each if each is Any else each | None for each in types))
         self.traits = (aggregates_trait(self.kinds),)
@@ -251,9 +251,10 @@ class AggReducer(Reducer):
         return with_zero_totals(row, self.kinds) if self.is_inherited else row
 
 
-def orders_undeclared(aggregate: Aggregate[Any]) -> bool:
-    """Return whether an aggregate orders its values, and does not say that they are text."""
-    return aggregate.kind in ("least", "most") and aggregate.input_type not in (str, str | None)
+def compared_by(aggregates: Sequence[Aggregate[Any]]) -> list[Callable[[Any], Any] | None]:
+    """Return the `of` of each aggregate that orders its values, and does not say that they are text."""
+    ordering = (each for each in aggregates if each.kind in ("least", "most"))
+    return [each.of for each in ordering if each.input_type not in (str, str | None)]
 
 
 def with_zero_totals(row: dict[str, Any], kinds: Mapping[str, str]) -> dict[str, Any]:

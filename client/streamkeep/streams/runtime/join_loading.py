@@ -69,7 +69,9 @@ class JoinLoader:
         for stage in (tables, *([each] for each in receivers)):
             await self._wait_until_processed(stage, has_own_code=has_own_code)
 
-    def _is_filled(self, topic: str, committed: OffsetMetadata) -> bool:
+    def _is_filled(self, topic: str, committed: OffsetMetadata, *, has_own_code: bool) -> bool:
+        if has_own_code and not self._own_digests.issuperset(committed.digests):
+            return False
         has_begun = all(
             committed.code.get(name) == code for read, name, code in self._awaited if read == topic
         )
@@ -91,8 +93,7 @@ class JoinLoader:
                     for each, at in committed.items()
                     if at is None
                     or at.offset < ends[each]
-                    or not self._is_filled(each.topic, metadata_of(at))
-                    or (has_own_code and not self._own_digests.issuperset(metadata_of(at).digests))
+                    or not self._is_filled(each.topic, metadata_of(at), has_own_code=has_own_code)
                 }
                 if not ends:
                     return

@@ -122,20 +122,18 @@ def _stale_outputs(layout: Layout, stored: About, existing: Container[str]) -> I
         tables = (each for each in sink.upstream() if each.joins_tables or each.role is Role.GROUP)
         if (new := next((each for each in tables if each.topic not in stored.internal), None)) is None:
             continue
-        lacking = (
-            "group that now has no rows"
-            if new.role is Role.GROUP
-            else "row for which its join now has no result"
-        )
-        text = f"topic '{sink.topic}' keeps any earlier {lacking}"
-        if not stored.reset_steps and stored.reset_stage is not ResetStage.AWAITING_START:
-            yield Change(text, inexact=sink, remedy=_deleting(sink))
-        elif sink in table_sinks(layout.graph):
-            remedy = "those that `streams reset` has announced are deleted once the application has caught up"
-            yield Change(f"{text}; {remedy}", WarningCode.STALE_RESULTS_KEPT)
-        else:
-            remedy = "to drop those, delete the topic when you reset the step"
-            yield Change(f"{text}; {remedy}", WarningCode.STALE_RESULTS_KEPT)
+        yield _stale_output(layout, stored, sink, is_grouped=new.role is Role.GROUP)
+
+
+def _stale_output(layout: Layout, stored: About, sink: Step, *, is_grouped: bool) -> Change:
+    lacking = "group that now has no rows" if is_grouped else "row for which its join now has no result"
+    text = f"topic '{sink.topic}' keeps any earlier {lacking}"
+    if not stored.reset_steps and stored.reset_stage is not ResetStage.AWAITING_START:
+        return Change(text, inexact=sink, remedy=_deleting(sink))
+    remedy = "to drop those, delete the topic when you reset the step"
+    if sink in table_sinks(layout.graph):
+        remedy = "those that `streams reset` has announced are deleted once the application has caught up"
+    return Change(f"{text}; {remedy}", WarningCode.STALE_RESULTS_KEPT)
 
 
 def _deleting(sink: Step) -> str:

@@ -397,7 +397,7 @@ class Writer:
         if table and all(map(table.column_of, fields)):
             return {}
         own = [records[entry.position] for entry in entries]
-        hinted = _hinted_decimals(entries, own) if database == "postgresql" else {}
+        hinted = _hinted_decimals(database, entries, own)
         if not is_wanted:
             return hinted
         types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
@@ -505,8 +505,10 @@ def _amounts(types: Mapping[str, ColumnType], entries: Sequence[Entry]) -> set[s
     return only_zeros | {field for field, each in types.items() if each.kind == "decimal"}
 
 
-def _hinted_decimals(entries: Sequence[Entry], records: Sequence[Record]) -> NewTypes:
+def _hinted_decimals(database: str, entries: Sequence[Entry], records: Sequence[Record]) -> NewTypes:
     """Return the fields whose strings are all decimals, by the hints of Streams' `to`."""
+    if database != "postgresql":  # No other database has a type that keeps any number of digits.
+        return {}
     decimals, others = set[str](), set[str]()
     for entry, record in zip(entries, records, strict=True):
         hints = hinted_types(record.headers)

@@ -33,7 +33,7 @@ from streamkeep.streams.engine.grouping.values import (
     list_decoder,
     tagged,
 )
-from streamkeep.streams.engine.reducers import check_aggregates, orders_undeclared
+from streamkeep.streams.engine.reducers import check_aggregates, compared_by
 from streamkeep_common.limits import KIB, MIB
 
 _NUMBERS = (int, float, Decimal)
@@ -137,7 +137,7 @@ class Extreme(Count):
     def __init__(self, aggregate: Aggregate[Any]) -> None:
         super().__init__(aggregate)
         self._choose = min if self.kind == "least" else max
-        self.compared = [self.of] if orders_undeclared(aggregate) else []
+        self.compared = compared_by([aggregate])
         declared = aggregate.input_type
         self._accepted = _NUMBERS if declared in _NUMBERS else declared if type(declared) is type else object
         self.ready_types = frozenset({NoneType, *(it for it in (int, str) if issubclass(it, self._accepted))})
