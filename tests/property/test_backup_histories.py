@@ -134,6 +134,16 @@ async def check_choice(archive, history):
     assert (await archive.find(topics=())).info.name == whole_ones(history)[-1].name
 
 
+def kept_by_count(history, unnamed, keep):
+    needed = set()
+    for cluster in {each.cluster for each in unnamed}:  # A successor's copies displace none of its own.
+        so_far = [each for each in history if each.cluster.restored_at <= cluster.restored_at]
+        own = [each for each in unnamed if each.cluster is cluster]
+        counted = [each for each in whole_ones(so_far) if each in own][-keep:]
+        needed |= {each.name for each in own if not counted or each.step >= counted[0].step}
+    return needed
+
+
 async def check_prune(model, history):
     archive, rule = model.archive, random_rule(model.rng, model.copies)
     if whole_ones(history)[-1].name in rule["names"]:
@@ -145,12 +155,7 @@ async def check_prune(model, history):
     left = {each.name for each in await archive.list_backups()}
     assert left == {each.name for each in plan.kept} and left.isdisjoint(rule["names"])
     unnamed = [each for each in history if each.name not in rule["names"]]
-    needed = set()
-    for cluster in {each.cluster for each in unnamed}:  # A successor's copies displace none of its own.
-        so_far = [each for each in history if each.cluster.restored_at <= cluster.restored_at]
-        own = [each for each in unnamed if each.cluster is cluster]
-        counted = [each for each in whole_ones(so_far) if each in own][-(rule["keep"] or 1) :]
-        needed |= {each.name for each in own if not counted or each.step >= counted[0].step}
+    needed = kept_by_count(history, unnamed, rule["keep"] or 1)
     if rule["older_than_ms"] is not None:
         needed |= {it.name for it in unnamed if it.time_ms >= archive.clock.now_ms() - rule["older_than_ms"]}
     elif rule["keep"] is None:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import Final
+from typing import Final, NoReturn
 
 from streamkeep._cluster.client import Client
 from streamkeep.admin.access import stored_acls
@@ -226,6 +226,9 @@ class _Creation:
         self._untiered = [found[each.name] for each in own if not is_tiered(found[each.name])]
         if tiered := [each for each in own if is_tiered(found[each.name])]:
             return tiered
+        self._refuse_to_back_up_nothing()
+
+    def _refuse_to_back_up_nothing(self) -> NoReturn:
         if not any(map(has_undecided_tier, self._untiered)):
             self._reported.outcome = BACKUP_NOT_NEEDED
         if self._untiered:
@@ -481,13 +484,9 @@ class _Creation:
         unrestored: Collection[str],
     ) -> None:
         point = backup.point
-        unselected = await describe_topics(
-            self._client, lambda it: not (plans.is_local(it.name) or self._selects(it.name))
-        )
-        others = {name: each for name, each in unselected.items() if not source_topic(each).mirror_of}
+        others, mirrors = await self._unselected()
         # No backup could have a topic with tier=off, so one that lacks only those is the best there is.
         left_out = [name for name, each in others.items() if is_tiered(each)]
-        mirrors = {*self._mirrors, *unselected}.difference(others)
         lost = earlier.lost_mirrors(mirrors.difference(unrestored))
         hidden, hidden_untiered = await self._hidden_topics() if backup.acls else (set(), 0)
         is_otherwise_whole = not (left_out or hidden or unrestored)
@@ -515,6 +514,14 @@ class _Creation:
             "finished jobs; upgrade the brokers"
             for name, jobs in partial_queues(point, {})
         )
+
+    async def _unselected(self) -> tuple[dict[str, TopicInfo], set[str]]:
+        """Return the writable topics that the caller has not selected, and the names of all mirrors."""
+        unselected = await describe_topics(
+            self._client, lambda it: not (plans.is_local(it.name) or self._selects(it.name))
+        )
+        others = {name: each for name, each in unselected.items() if not source_topic(each).mirror_of}
+        return others, {*self._mirrors, *unselected}.difference(others)
 
     async def _hidden_topics(self) -> tuple[set[str], int]:
         """Return the tiered topics that this client may not describe. Of the others, it learns the number."""

@@ -54,13 +54,19 @@ def lineage_of(clusters: Collection[ClusterBackups]) -> Lineage | None:
     for last in members:
         others = [each for each in members if each is not last]
         if all(_has_replaced(last, each) for each in others):
-            by_name = {each.name: each for each in others}
-            names = dict.fromkeys(each.folder for each in last.predecessors)
-            ordered = [*(by_name[each] for each in names if each in by_name), last]
-            folders = [each.folder for each in ordered]
-            empty = [each for each in clusters if each.folder not in folders]
-            return Lineage(folders, empty, ordered if others and _may_be_a_rehearsal(last) else [])
+            return _ending_with(last, others, clusters)
     return None
+
+
+def _ending_with(
+    last: ClusterBackups, replaced: Collection[ClusterBackups], clusters: Collection[ClusterBackups]
+) -> Lineage:
+    by_name = {each.name: each for each in replaced}
+    names = dict.fromkeys(each.folder for each in last.predecessors)
+    ordered = [*(by_name[each] for each in names if each in by_name), last]
+    folders = [each.folder for each in ordered]
+    empty = [each for each in clusters if each.folder not in folders]
+    return Lineage(folders, empty, ordered if replaced and _may_be_a_rehearsal(last) else [])
 
 
 def _has_replaced(successor: ClusterBackups, other: ClusterBackups) -> bool:

@@ -109,7 +109,7 @@ async def _plan(surveys: Sequence[_Survey], rule: Rule, now_ms: int) -> PruneRep
         *_risks(surveys, kept),
         *_still_needed(selected, removed),
         *_kept_for_predecessors(surveys),
-        *(findings.MIRRORED_KEPT(item=each.name) for each in unwanted if each.name in mirrored),
+        *_kept_for_mirrors(unwanted, mirrored),
     ]
     if spared:
         details.append(findings.OBJECTS_SPARED(total=f"{spared:,}"))
@@ -136,6 +136,11 @@ def _kept_for_predecessors(surveys: Sequence[_Survey]) -> Iterator[Finding]:
     restored = [at for at, each in enumerate(surveys) if any(it.predecessor for it in each.kept)]
     for survey in surveys[: max(restored, default=0)]:
         yield from (findings.PREDECESSOR_KEPT(item=each.name) for each in survey.kept)
+
+
+def _kept_for_mirrors(unwanted: Sequence[BackupInfo], mirrored: Collection[str]) -> Iterator[Finding]:
+    """Name the old copies that stay as the last of a topic that has become a mirror."""
+    return (findings.MIRRORED_KEPT(item=each.name) for each in unwanted if each.name in mirrored)
 
 
 def _oldest_first(copy: BackupInfo) -> tuple[int, str]:
