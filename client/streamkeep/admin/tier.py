@@ -42,7 +42,8 @@ DELAY_SHORTENED = Kind(
     "delay-shortened",
     Severity.WARNING,
     "the shorter delete delay also applies to the existing backups and deleted topics, so those that are "
-    "older can no longer be restored; `streamctl backup copy URL DESTINATION` keeps a backup for longer",
+    "older can no longer be restored, except with the newest backup; "
+    "`streamctl backup copy URL DESTINATION` keeps a backup for longer",
 )
 
 

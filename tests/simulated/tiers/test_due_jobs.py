@@ -37,7 +37,7 @@ async def outage(world, bucket, fault):
         await world.send([b"now", b"retry", b"due"], due=[None, None, timedelta(seconds=2)])
         await world.until(lambda: len(done) == 3, within_s=5)
         info = await world.described(lambda info: info.awaiting_bucket == 100, within_s=10)
-        assert "holds back 100 due jobs" in str(list(of_queue(info)))
+        assert "holds back 100 due jobs" in " ".join(each.problem for each in of_queue(info))
         bucket.objects.update(intact)
         bucket.heal()
         assert not list(of_queue(await world.drained()))

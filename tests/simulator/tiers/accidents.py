@@ -94,6 +94,7 @@ async def restored_disks_that_ignore_the_bucket_undo_a_deletion_and_leave_its_fo
     await world.recover(copy)
     world.judge.ledgers.update(copy[1])
     await world.read_all("local")
+    await world.admin.alter_topic_settings("doomed", set={"tier": "off"})  # or its deletion would wait
     await world.admin.delete_topic("doomed")
     await waits_until(world, world.ignore)
     await world.until(lambda: not world.image.deleted_folders, "the deleted topic is forgotten")

@@ -10,7 +10,7 @@ from functools import partial
 
 from streamkeep import AtTime
 from streamkeep.backup import apply_retention, verify_backup
-from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
+from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError, TimedOutError
 from tests.simulator import bad_bucket
 from tests.simulator.bucket import ALL_FAULTS
 from tests.simulator.retention import readers
@@ -118,8 +118,10 @@ class Story(ServerFaults):
         for _ in range(FAULTS):
             await asyncio.sleep(self.rng.uniform(0.5, 3))
             await self.rng.choice(faults)(self.world.leader("events") or 1)
-        await self.world.admin.delete_topic("doomed")
+        with suppress(TimedOutError):  # It then goes on by itself.
+            await self.world.admin.delete_topic("doomed")
         self.world.bucket.heal()
+        await self.world.until(lambda: self.world.image.topic("doomed") is None, "a closed topic is deleted")
         self.is_over = True
 
     async def stall_bucket(self, leader):

@@ -13,7 +13,7 @@ from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier import releasing, sweeper, uploading
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.methods import ENABLE_TIER
-from streamkeep_common.tier import manifests
+from streamkeep_common.tier import keeping, manifests
 from streamkeep_common.tier.manifests import covered_by
 from streamkeep_coordinator.metadata.rebuild import rebuild
 from streamkeep_coordinator.storage.force import recover_by_force
@@ -344,6 +344,8 @@ class TiersWorld:
         return found
 
     async def check_no_orphans(self):
-        await self.until(
-            lambda: not self.judge.orphans(self.image), NO_ORPHANS, lambda: self.judge.orphans(self.image)
-        )
+        """What only the newest backup needs goes too, once the limit for that has passed."""
+        with patch.object(keeping, "NEWEST_BACKUP_MS", 0):
+            await self.until(
+                lambda: not self.judge.orphans(self.image), NO_ORPHANS, lambda: self.judge.orphans(self.image)
+            )

@@ -30,7 +30,7 @@ def show_backups(ask):
     ask("acl add User:* --operation export-users --cluster")
     ask("backup create --users", "is_empty", "is_partial", "predecessor")
     streamctl("backup list BUCKET", "is_empty", "is_partial", "predecessor")
-    ask("topic delete orders --upload-first --yes")
+    ask("topic delete orders --yes")
 
 
 with Cluster(processes=True) as shop:
