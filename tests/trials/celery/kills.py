@@ -105,9 +105,11 @@ class Faults:
 
 async def until_finished(admin, waiting=0):
     async def is_finished():
-        info = await admin.describe_queue(QUEUE)
-        assert (info.backlog, info.leased, info.waiting, info.is_incomplete) == (0, 0, waiting, False), info
-        return info
+        sides = await admin.list_topics(pattern=re.escape(QUEUE) + r"--eta-\w+")
+        infos = [await admin.describe_queue(each) for each in (QUEUE, *(side.name for side in sides))]
+        assert not any(each.backlog or each.leased or each.is_incomplete for each in infos), infos
+        assert sum(each.waiting for each in infos) == waiting, infos
+        return infos[0]
 
     return await eventually(is_finished, PATIENCE_S)
 
