@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
+from itertools import groupby
 from typing import NamedTuple
 
 from kombu.exceptions import OperationalError
@@ -20,6 +21,7 @@ from streamkeep_celery import envelopes, sides
 from streamkeep_celery.cluster import Cluster
 from streamkeep_celery.errors import RefusedError
 from streamkeep_celery.tasks import Outcome, Task, store_outcomes
+from streamkeep_celery.topics import LARGE_BYTES
 
 ALMOST_DUE = timedelta(minutes=1)
 """A task that is due this soon waits in Celery. So does one that has slept, whatever the clocks say."""
@@ -51,7 +53,7 @@ class Mover:
                 leaving[ending].append(task)
         outcomes: dict[Task, Outcome] = {}
         last_offsets = {}
-        for ending, group in leaving.items():
+        for ending, group in ((ending, part) for ending, each in leaving.items() for part in _parts(each)):
             try:
                 if (offset := self._copy(group, ending)) is not None:
                     last_offsets[ending] = offset
@@ -106,6 +108,12 @@ class Mover:
             return True
         _logger.warning("tasks could not be moved to '%s', and will be tried again: %s", topic, error)
         return False
+
+
+def _parts(tasks: list[Task]) -> Iterator[list[Task]]:
+    """Give each large task a write of its own. Its refusal then leaves no doubt about the others."""
+    for is_large, run in groupby(tasks, lambda task: len(task.job.value or b"") > LARGE_BYTES):
+        yield from ([each] for each in run) if is_large else [list(run)]
 
 
 def _sent(task: Task) -> datetime:
