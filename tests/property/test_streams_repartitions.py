@@ -8,8 +8,11 @@ import pytest
 
 from tests.support.streams.described import Generator, describe, run
 
+SESSIONS_OF_NONE = 111
+"""This seed has a record without a key in the buffer that orders a session's input."""
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "20"))))
+
+@pytest.mark.parametrize("seed", sorted({*range(int(os.environ.get("SEEDS", "20"))), SESSIONS_OF_NONE}))
 def test_a_repartition_or_a_restart_changes_no_result(seed):
     case, rng = Generator(seed, like_kafka=False, records=40).case, random.Random(seed)
     partitions = rng.randint(1, 2)

@@ -96,6 +96,7 @@ class Graph:
         value: Codec,
         traits: tuple[str, ...] = (),
         version: str = "",
+        takes_none: bool = False,
     ) -> Step:
         """Add a stateful step, and return it. If `name` is empty, the name is derived from the step's inputs
         and its action.
@@ -109,7 +110,7 @@ class Graph:
         has_groups = role in (Role.AGGREGATE, Role.WINDOW) or (
             is_table and any(it.key.null_key for it in others)
         )
-        key = with_null_key(left.key) if has_groups else left.key
+        key = with_null_key(left.key) if has_groups or takes_none else left.key
         return self.add(
             Step(role, action, name, inputs, key, value, operator, config, "", traits, is_table, version)
         )

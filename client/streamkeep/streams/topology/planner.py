@@ -197,7 +197,9 @@ class _Planner:
         source = earlier = self._keyed(step, source, name)
         while earlier.role in _KEEPS_ORDER:
             earlier = earlier.inputs[0]
-        return source if earlier.role in (Role.SOURCE, Role.ORDER) else self._buffer(InOrder, name, source)
+        if earlier.role in (Role.SOURCE, Role.ORDER):
+            return source
+        return self._buffer(InOrder, name, source, takes_none=not step.is_inherited)
 
     def _waiting_for_table(self, step: Step, stream: Step, table: Step) -> Step:
         """Return the stream input for a stream-table join, adding a buffer if the stream must wait for the
@@ -218,7 +220,14 @@ class _Planner:
             self.graph.refusals.append(Refusal(problem, advice, step.declared_at))
         return self._buffer(WaitForTable, f"{step.name}.waiting", stream, table)
 
-    def _buffer(self, operator: type[InOrder], name: str, *inputs: Step) -> Step:
+    def _buffer(self, operator: type[InOrder], name: str, *inputs: Step, takes_none: bool = False) -> Step:
         return self.graph.stateful(
-            Role.ORDER, "in_order", inputs, operator, None, name=name, value=inputs[0].value
+            Role.ORDER,
+            "in_order",
+            inputs,
+            operator,
+            None,
+            name=name,
+            value=inputs[0].value,
+            takes_none=takes_none,
         )
