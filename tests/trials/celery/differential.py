@@ -207,7 +207,9 @@ def run_batch(folder, seeds, cluster, redis_port):
         "broker_transport_options": {"queue_order_strategy": setup.queue_order},
     }
     urls = {"redis": f"redis://{HOST}:{redis_port}/0", "streamkeep": url_of(cluster, name)}
-    with ExitStack() as stack, ThreadPoolExecutor(len(urls)) as threads:
+    with ExitStack() as stack:
+        threads = ThreadPoolExecutor(len(urls))
+        stack.callback(threads.shutdown, wait=False)  # After Ctrl-C, the workers must go at once.
         sides = []
         for database, (broker, url) in enumerate(urls.items(), 1):
             (home := folder / name / broker).mkdir(parents=True)

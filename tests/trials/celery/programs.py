@@ -46,7 +46,8 @@ class Setup:
             pool=POOLS[pool],
             slots=1 if POOLS[pool] == "solo" else rng.choice([1, 3]),
             acks_late=rng.random() < 0.5,
-            prefetch_multiplier=rng.choice([1, 4]),
+            # With gevent, Celery acknowledges only every 2 s while it gets no task, so 1 crawls on Redis.
+            prefetch_multiplier=max(rng.choice([1, 4]), 4 if POOLS[pool] == "gevent" else 1),
             queue_order=rng.choice(["round_robin", "priority", "sorted"]),
             deployment=DEPLOYMENTS[(block + pool) % len(DEPLOYMENTS)],  # Four blocks have every pair.
         )
