@@ -89,8 +89,8 @@ def test_users_and_quotas_are_managed(dev, kafka):
     assert "SCRAM-SHA-512=iterations=8192" in described and "producer_byte_rate=1048576.0" in described
     assert "consumer_byte_rate" in kafka("configs", "--entity-type clients --describe")
     assert "alice" in streamctl(dev, "user list") and "User:alice" in streamctl(dev, "quota list")
-    kafka("configs", "--user alice --alter --delete-config SCRAM-SHA-512")
     kafka("configs", "--user alice --alter --delete-config producer_byte_rate")
+    kafka("configs", "--user alice --alter --delete-config SCRAM-SHA-512")
     kafka("configs", "--client-defaults --alter --delete-config consumer_byte_rate")
     assert "alice" not in kafka("configs", "--entity-type users --describe")
 

@@ -6,8 +6,13 @@ from collections.abc import Callable, Collection
 
 from streamkeep_common.access.audit import AuditLog
 from streamkeep_common.authorization.authorizer import Authorizer, Decision
-from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, MAX_RESOURCE_NAME, TOPIC
-from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError, UnknownTopicError
+from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, MAX_RESOURCE_NAME, TOPIC, USER_PREFIX
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    StreamkeepError,
+    UnavailableError,
+    UnknownTopicError,
+)
 from streamkeep_common.image import AccessImage, ClusterImage
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.seams import CallInfo
@@ -78,6 +83,9 @@ class Caller:
         if decision.allowed:
             self.grants[decision] = None
             return None
+        if self._has_been_deleted():
+            # Its rights went a moment before its streams are ended. The retry fails at the login.
+            return UnavailableError(f"{self.principal} has been deleted")
         details = {
             "operation": operation,
             "resource_type": resource_type,
@@ -89,6 +97,10 @@ class Caller:
             "the cluster" if resource_type == CLUSTER else f"{resource_type} {name[:MAX_RESOURCE_NAME]!r}"
         )
         return AuthorizationFailedError(f"{self.principal} has no {operation} access to {resource}")
+
+    def _has_been_deleted(self) -> bool:
+        user = self.principal.removeprefix(USER_PREFIX)
+        return self.info.mechanism == "scram" and user not in self.policy.image().access.users
 
     def check_topic(self, operation: str, name: str) -> Refusal:
         """Return the error for a denied operation on a topic, or None if the operation is allowed.

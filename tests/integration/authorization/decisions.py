@@ -66,7 +66,10 @@ def main(folder, users):
     with secured_cluster(folder) as secured:
         admin, cluster = secured.admin, secured.cluster
         for seed in range(users):
-            admin.add_acls(random_rules(random.Random(seed), [f"User:u{seed}"], RELEASED))
+            rules = random_rules(random.Random(seed), [f"User:u{seed}"], RELEASED)
+            # The release's stars covered the cluster's own topics.
+            stars = [each for each in rules if (each.resource_type, each.name) == ("topic", "*")]
+            admin.add_acls([*rules, *(each._replace(name="__", prefix=True) for each in stars)])
         topic_id = admin.create_topic("orders", partitions=1).topic_id
         with blocking.Producer(cluster.bootstrap, tls=cluster.tls, transactional_id=TRANSACTIONAL_ID):
             admin.alter_group_offsets(GROUP, {("orders", 0): 0}).values_or_raise()

@@ -109,7 +109,7 @@ def test_every_command_has_its_promised_shape_and_a_dry_run_changes_nothing(as_a
         "quota set": "User:u --fetch 1MiB",
         "quota remove": "User:u",
     }
-    verbs = ["create", "add", "set", "set-password", "list", "check", "delete", "remove"]
+    verbs = ["create", "add", "set", "set-password", "list", "check", "remove", "delete"]
     for path in sorted(ACCESS_SHAPES, key=lambda path: verbs.index(path.split()[1])):
         line = f"{path} {arguments.get(path, '')} -o json"
         if not path.endswith(("list", "check")):
@@ -213,11 +213,15 @@ def test_a_dump_of_the_metadata_log_leaves_verifiers_out():
     assert list(record_lines(SimpleNamespace(entry=entry))) == ['user { name: "ann" iterations: 4096 }']
 
 
-def test_commands_say_what_a_new_user_inherits_and_what_a_rule_leaves_open(as_admin):
-    assert "already has" not in as_admin("user create ann --new-password-file -").stderr
+def test_commands_say_what_a_deleted_user_loses_and_what_a_rule_leaves_open(as_admin):
     as_admin("acl add 'User:*' --operation read --topic '*'")
     assert "--topic '*'" in as_admin("acl add User:bob --deny --operation all --cluster").stderr
-    assert "already has 1 ACL" in as_admin("user create bob --new-password-file -").stderr
+    as_admin("user create bob --new-password-file -")
+    as_admin("acl add User:bob --operation write --topic orders")
+    assert "Deleted user bob and its 1 allow rule." in as_admin("user delete bob").stderr
+    assert "User:bob" in (left := as_admin("acl list User:bob").stdout) and "write" not in left
+    assert "leaves out the cluster's own" in as_admin("acl check User:bob read --topic __schemas", 1).stderr
+    assert json.loads(as_admin("acl list --topic __schemas -o json").stdout) == []
     manual = (ROOT / "docs/operations/security.md").read_text()
     as_admin(re.search(r"`streamctl (acl add User:NAME .*)`", manual)[1])
     as_admin("acl check User:NAME describe --topic any", 1)

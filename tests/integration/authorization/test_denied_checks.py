@@ -71,7 +71,7 @@ async def test_a_monitor_is_warned_of_each_check_that_reads_records_until_it_get
 async def test_groups_and_queues_that_may_only_be_listed_are_a_warning(world):
     await world.admin.create_queue("q", "orders")
     await world.admin.alter_group_offsets("billing", {("orders", 0): 0})
-    await world.allow("ann", "describe cluster", "describe topic *")
+    await world.allow("ann", "describe cluster", "describe topic *", "describe topic __consumer_offsets")
     found = {(each.code, each.kind): each.problem.split()[-1] for each in await health_of(world, "ann")}
     assert found == {("check-denied", "group"): "billing", ("check-denied", "queue"): "q"}
     await world.allow("ann", "describe group *")

@@ -55,6 +55,8 @@ def secured(tmp_path_factory):
                 for operation, resource in permissions
             ]
         )
+        stars = [each for each in secured.admin.list_acls() if each.resource_type == "topic"]
+        secured.admin.add_acls([each._replace(name="__", prefix=True) for each in stars])
         secured.cluster.create_topic("orders", partitions=1)
         with blocking.Producer(secured.cluster.bootstrap, tls=secured.cluster.tls) as producer:
             producer.send("orders", b"first").result()  # So the broker has also seen the ACLs.
