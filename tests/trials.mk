@@ -29,7 +29,7 @@ network: setup ## Broken links, sick disks and outages on three machines; needs 
 	@$(BIN)/python -m tests.trials.network $(if $(ONLY),--only $(ONLY)) $(if $(ROLES),--roles $(ROLES)) \
 		$(if $(CLIENTS),--clients $(CLIENTS)) $(if $(PEER),--peer $(PEER))
 
-machines: setup ## Follow "On your own machines" on real systemd: lose one machine, and grow to three; needs root on Debian 12 (ONLY=loss or growth)
+machines: setup ## Follow "On your own machines" on real systemd: lose one machine, grow to three, and upgrade; needs root on Debian 12 (ONLY=loss, growth or upgrade)
 	@$(BIN)/python -m tests.trials.machines $(if $(ONLY),--only $(ONLY))
 
 # A seed of these tests cuts the power before every disk operation in turn, so they take SWEEPS instead of SEEDS.

@@ -1,4 +1,7 @@
-"""Finds who may read dead letters, but not the topic whose records they copy."""
+"""Finds ACLs that give more than they seem to.
+
+They let somebody read dead letters but not the topic that those copy, or write the cluster's own topics.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,11 @@ from streamctl.text import seconds_text
 from streamkeep import StreamkeepError
 from streamkeep._topics.applications import Rows, find_applications, find_connectors, read_from
 from streamkeep._topics.denials import is_surely_unreadable
+from streamkeep.admin.access import stored_acls
 from streamkeep.admin.share_groups import describe_configs
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
-from streamkeep_common.authorization.exposure import new_readers
+from streamkeep_common.authorization.exposure import new_readers, stars_writing_internal
+from streamkeep_common.image.access import acl_from_record, wide_stars_in
 from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
 
 if TYPE_CHECKING:
@@ -39,14 +44,14 @@ class Route(NamedTuple):
 
 
 async def check_access(cluster: Cluster, topics: Collection[str], *, timeout_s: float) -> list[Problem]:
-    """Return a warning for each route that widens access, and for each part of that check that was left out.
+    """Return a finding for each route or star that widens access, and for each check that was left out.
 
     `topics` are those that the user may describe.
     """
     gaps: list[Problem] = []
     try:
         async with asyncio.timeout(timeout_s):
-            if not (acls := await cluster.admin.list_acls()):
+            if not (stored := await stored_acls(cluster.client)):
                 return []
             queues, programs = await asyncio.gather(
                 _of_queues(cluster, gaps), _of_programs(cluster, topics, gaps)
@@ -57,7 +62,13 @@ async def check_access(cluster: Cluster, topics: Collection[str], *, timeout_s: 
         return [_UNCHECKED.of_failure(EVERY, error)]
     except TimeoutError:
         return [_UNCHECKED.of(EVERY, reason=f"there was no answer in {seconds_text(timeout_s)}")]
-    return [*widened([*queues, *programs], acls, set(topics)), *gaps]
+    acls = [acl_from_record(each) for each in stored]
+    stars = stars_writing_internal(acls, wide_stars_in(stored))
+    return [
+        *widened([*queues, *programs], acls, set(topics)),
+        *(kinds.WIDE_STAR.of(each.principal, rule=each) for each in stars),
+        *gaps,
+    ]
 
 
 def widened(routes: Iterable[Route], acls: Sequence[Acl], topics: Collection[str]) -> Iterator[Problem]:

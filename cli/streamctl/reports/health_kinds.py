@@ -965,6 +965,16 @@ DEAD_LETTERS_EXPOSED = {
 }
 """Somebody may read dead letters, but not the topic that they copy."""
 
+WIDE_STAR = _notice(
+    "wide-star",
+    category="acl",
+    template="the rule `{rule}` also allows writing the cluster's own topics, such as __schemas",
+    step="once `streamctl cluster upgrade` has raised the feature level, remove the rule and add it again",
+)
+"""A rule for the topic `*` dates from before feature level 30, and so
+[covers the cluster's own topics](access-control.md#stars-and-the-clusters-own-topics).
+"""
+
 WORKLOADS_UNCHECKED = {
     category: _passing("workloads-unchecked", category=category, template="cannot be checked: {reason}")
     for category in ("connector", "mirror", "queue", "transaction")
