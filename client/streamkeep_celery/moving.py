@@ -113,7 +113,8 @@ class Mover:
 def _parts(tasks: list[Task]) -> Iterator[list[Task]]:
     """Give each large task a write of its own. Its refusal then leaves no doubt about the others."""
     for is_large, run in groupby(tasks, lambda task: len(task.job.value or b"") > LARGE_BYTES):
-        yield from ([each] for each in run) if is_large else [list(run)]
+        part = list(run)
+        yield from [[each] for each in part] if is_large else [part]
 
 
 def _sent(task: Task) -> datetime:

@@ -329,11 +329,7 @@ class HostedQueue:
             self.stall_clock.active_s = self._environment.clock.monotonic()
         for grant in turn.grants:  # Leases carry the answer, because one message costs less than two.
             answers.pop(grant.member_id, None)
-        leases = list(self._leases(turn))
-        if leases and self.dispatcher.has_more(self.reader, now_ms):
-            for _link, response, _size_bytes in leases:
-                response.queue.has_more = True
-        responses = [*answers.values(), *leases]
+        responses = [*answers.values(), *self._leases(turn)]
         self._cache.trim()
         waits_s = list(delays_s.values())
         if turn.is_exhausted:
@@ -388,6 +384,7 @@ class HostedQueue:
 
     def _leases(self, turn: Turn) -> Iterator[Outgoing]:
         pending: dict[str, tuple[MemberResponse, int]] = {}
+        has_more = bool(turn.grants) and self.dispatcher.has_more(self.reader, turn.now_ms)
         for (member_id, partition, frame, failures, losses, crashes), offsets in turn.grants.items():
             offsets.sort()
             link, data = self.links[member_id], frame.with_only(offsets)
@@ -397,6 +394,7 @@ class HostedQueue:
             response, size_bytes = (
                 pending.pop(member_id) if member_id in pending else (self._answer(member_id), 0)
             )
+            response.queue.has_more = has_more
             response.queue.leases.add(
                 ranges=pack_ranges((partition, start, end) for start, end in consecutive(offsets)),
                 failures=failures,
