@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from streamkeep import Admin, Client, Consumer
-from streamkeep.backup import Archive, create_backup, open_bucket, restore_backup
+from streamkeep.backup import Archive, BackupError, create_backup, open_bucket, restore_backup
 from tests.compat import write_history as written
 from tests.compat.write_data import unpack
 from tests.support.processes.cluster import Cluster
@@ -37,6 +37,10 @@ async def test_the_newest_backup_of_a_released_history_brings_back_records_users
     (folder := tmp_path / "new").mkdir()
     async with Cluster(folder) as cluster, Client(cluster.bootstrap) as client, Admin(client) as admin:
         async with Archive(open_bucket(bucket)) as archive:
+            with pytest.raises(BackupError, match="only a rehearsal"):  # It was restored only just before.
+                await restore_backup(client, archive)
+            newest = await archive.find(topics=())
+        async with Archive(open_bucket(newest.url)) as archive:
             report = await restore_backup(client, archive)
         assert report.defaults == {name: str(value) for name, value in written.DEFAULTS.items()}
         assert [each.name for each in (await admin.export_users()).users] == [written.USER]

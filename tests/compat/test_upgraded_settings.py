@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from streamkeep import Admin
-from streamkeep.admin.settings import source_name
+from streamkeep.admin.settings import has_undecided_tier
 from tests.compat import settings_program
 from tests.compat.mixed_cluster import MixedCluster, Release
 
@@ -35,4 +35,5 @@ async def test_topics_from_before_and_after_the_coordinators_defaults_keep_their
         for name, settings in before.items():
             assert after[name].items() >= settings.items(), name
         assert after["new"] == after["late"]
-        assert source_name((await admin.describe_topic_settings("new"))["tier"]) == "coordinator"
+        undecided = [each.name for each in await admin.describe_topics() if has_undecided_tier(each)]
+        assert undecided == ["early", "reset"]

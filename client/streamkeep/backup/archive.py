@@ -371,8 +371,8 @@ async def _first_with(
 async def _compare_with_next(backup: Backup, older: AsyncGenerator[tuple[Backup, Verdict], None]) -> None:
     """Look for a sign that a backup of an earlier release is partial."""
     with suppress(UnreadableObjectError):  # that one is not needed
-        before, _ = await anext(older, (None, None))
-        if before is not None and (lacking := set(before.info.topics).difference(backup.info.topics)):
+        before = await anext(older, None)
+        if before is not None and (lacking := set(before[0].info.topics).difference(backup.info.topics)):
             backup.findings.append(
                 findings.MAY_BE_PARTIAL(item=backup.info.name, lacking=listed_names(lacking))
             )

@@ -224,9 +224,9 @@ class _Creation:
         self._mirrors = [each.name for each in topics if each.mirror_of]
         own = [each for each in topics if not each.mirror_of]
         self._untiered = [found[each.name] for each in own if not is_tiered(found[each.name])]
-        if tiered := [each for each in own if is_tiered(found[each.name])]:
-            return tiered
-        self._refuse_to_back_up_nothing()
+        if not (tiered := [each for each in own if is_tiered(found[each.name])]):
+            self._refuse_to_back_up_nothing()
+        return tiered
 
     def _refuse_to_back_up_nothing(self) -> NoReturn:
         if not any(map(has_undecided_tier, self._untiered)):
