@@ -9,7 +9,6 @@ if Streamkeep does what the program says, while Redis loses or repeats a task, o
 """
 
 import argparse
-import gc
 import logging
 import shutil
 import sys
@@ -96,6 +95,8 @@ class Side:
         self._wait_for(promises.runs)
         self._drain()
         stop(worker)
+        # Each result would otherwise unsubscribe when it is finalized, which may be after Redis has stopped.
+        self.app.backend.result_consumer.subscribed_to.clear()
         return [each for each in self.shop.notes() if "#" in each]
 
     def _declare_queues(self):
@@ -218,7 +219,6 @@ def run_batch(folder, seeds, cluster, redis_port):
                 Side(stack.enter_context(Shop(home, url, result_backend=backend, **settings)), setup)
             )
         sides[0].app.backend.client.flushall()
-        stack.callback(gc.collect)  # A result that is finalized needs Redis.
         notes = list(threads.map(lambda side: side.run(programs, promises), sides))
     differences, excused = compare(promises, *notes)
     sizes = f"{len(seeds)} programs, {len(promises.runs)} runs, {len(promises.pairs)} ordered pairs"
