@@ -29,7 +29,7 @@ from streamkeep_common.errors import UnavailableError
 from streamkeep_common.image.access import Acl, Quota
 from streamkeep_common.mirroring import read_only_error
 from streamkeep_common.seams.bucket import BucketUnavailableError
-from streamkeep_common.tier import manifests
+from streamkeep_common.tier import keeping, manifests
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 from tests.simulator.backups.story import run_seed
@@ -150,6 +150,7 @@ async def test_a_damaged_backup_is_listed_and_never_replaced_by_an_older_one(wor
         await world.restore()
 
 
+@patch.object(keeping, "NEWEST_BACKUP_MS", 0)
 @with_a_bucket
 async def test_a_backup_is_whole_until_it_expires_and_is_then_listed_as_lost_and_removed(world):
     copy = SimBucket(world.simulation.rng("copy"), url="s3://copy")

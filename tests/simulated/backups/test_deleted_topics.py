@@ -89,6 +89,7 @@ async def test_manifests_bring_back_no_aborted_or_unfinished_transaction(world):
                 await east.admin.alter_topic_settings("t", set={"tier_upload_ms": "1h"})
             await (transaction.abort() if value == b"aborted" else transaction.commit())
     await uploaded(world, 5)
+    await east.admin.alter_topic_settings("t", set={"tier": "off"})  # so that the last marker is lost
     await east.admin.delete_topic("t")
     report = await world.restore(east, topics=["t"], latest=True)
     assert [it.offsets for it in report.details if it.code == "commit-not-uploaded"] == [range(4, 5)]

@@ -22,6 +22,7 @@ from streamkeep.backup import (
 from streamkeep.backup.replacements import restored_backup, topics_with_data
 from streamkeep.mirror.operations.failback import failback
 from streamkeep_common.image.access import Acl
+from streamkeep_common.tier import keeping
 from tests.simulated.mirror_operations.scenes import disaster, fail_over
 from tests.simulator.backups.world import with_a_bucket
 from tests.simulator.bucket import SimBucket
@@ -351,6 +352,7 @@ async def test_users_come_back_on_request_and_none_is_overwritten(world):
     assert (await world.restore()).users == ["ann"]
 
 
+@patch.object(keeping, "NEWEST_BACKUP_MS", 0)
 @with_a_bucket
 async def test_backups_of_what_a_failback_leaves_stay_partial_and_displace_no_whole_copy(world):
     vault = new_vault(world)
@@ -427,6 +429,7 @@ async def test_leftovers_that_release_0_7_0_has_called_whole_do_not_make_later_b
         assert (await world.back_up()).is_partial
 
 
+@patch.object(keeping, "NEWEST_BACKUP_MS", 0)
 @with_a_bucket
 async def test_leftovers_that_pass_for_whole_never_displace_the_last_copy_of_a_topic(world):
     vault = new_vault(world)
