@@ -163,6 +163,8 @@ def test_stored_groups_are_not_moved_for_a_new_join(cluster):
     tables.send("left")
     tables.send("right")
     tables.run(lambda tables, left, _: groups(tables, left).map(lambda group: [group["n"]]))
+    with Admin(tables.bootstrap) as admin:  # A new join does not take over the earlier rows unasked.
+        admin.delete_topic(f"{tables.name}-out")
     with pytest.raises(TopologyError, match="would miss rows"):
         tables.run(with_groups)
 
