@@ -144,7 +144,7 @@ def report(
     """Yield the lines that name the leftovers. They are the same whether or not the job goes on to prune."""
     yield "Left over from earlier values:" if left else "Nothing that is recorded needs to be removed."
     yield from (f"  {each}" for each in left)
-    for each in sorted(((actual & recorded) - wanted).difference(left), key=str):
+    for each in sorted((actual & recorded) - wanted - set(left), key=str):
         if isinstance(each, Acl) and each.deny:
             yield f"Keeping `{each}`, whose removal may widen access. Use `streamctl acl remove --deny`."
         else:
