@@ -6,7 +6,7 @@ of crashing workers goes to a member that holds nothing else.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -75,8 +75,6 @@ class Workers:
         state, known = self._state, self._workers
         self._workers = {each: known.get(each) or Worker(each) for each in offers}
         self._now_ms, self._bits, self._isolating = now_ms, 0, 0
-        self._max_failures = min((each.max_failures for each in offers.values()), default=0)
-        self._max_losses = min((each.max_losses for each in offers.values()), default=0)
         for member_id, worker in self._workers.items():
             worker.number = number = state.holder(member_id).number
             worker.leased, is_isolating = state.records[number], state.suspects[number] > 0
@@ -91,14 +89,19 @@ class Workers:
             self._draining = set()
         has_room = (each for each in self._workers.values() if each.room > 0 and each.room_bytes > 0)
         self._line = [] if state.header.is_paused else list(has_room)
-        if self._line:
-            self.spared_losses = max(each.spared_losses for each in offers.values())
         self._is_filtered = any(each.partitions for each in self._line)
         self._open(self._line)
+        self._combine_limits(offers.values())
         self.allowance = allowance
         if allowance is not None:
             self._retry_allowance = (allowance + (not self._is_owed_new)) // 2
             self._fit_into(allowance)
+
+    def _combine_limits(self, offers: Collection[Offer]) -> None:
+        self._max_failures = min((each.max_failures for each in offers), default=0)
+        self._max_losses = min((each.max_losses for each in offers), default=0)
+        if self._line:  # Otherwise the offers may only stand for members that have not found this host.
+            self.spared_losses = max(each.spared_losses for each in offers)
 
     def _fit_into(self, allowance: int) -> None:
         """Leave no worker more room than all have together."""
