@@ -177,7 +177,7 @@ def test_another_number_of_brokers_restarts_no_server_but_runs_a_new_job():
         pod_of(each) for each in of_kind(four, "StatefulSet")
     ]
     jobs = [{each["metadata"]["name"] for each in of_kind(resources, "Job")} for resources in (three, four)]
-    assert jobs[0] & jobs[1] == {f"{NAME}-prepare"}
+    assert jobs[0] & jobs[1] == {f"{NAME}-check", f"{NAME}-prepare"}
 
 
 def test_settings_keep_their_values_through_yaml_and_replace_the_defaults(tmp_path):
