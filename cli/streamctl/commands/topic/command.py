@@ -419,9 +419,13 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     if dry_run or invocation.is_data:
         data = [_outcome_fields(outcome) for outcome in deleted]
         emit(invocation, data, deletion_table(topics), names=[outcome.name for outcome in deleted])
-    what = f"topic '{deleted[0].name}'" if len(deleted) == 1 else counted(len(deleted), "topic")
-    note(f"{'Would delete' if dry_run else 'Deleted'} {what}.")
+    note(_deletion_summary(deleted, dry_run=dry_run))
     check_deleted(outcomes)
+
+
+def _deletion_summary(deleted: list[TopicOutcome], *, dry_run: bool) -> str:
+    what = f"topic '{deleted[0].name}'" if len(deleted) == 1 else counted(len(deleted), "topic")
+    return f"{'Would delete' if dry_run else 'Deleted'} {what}."
 
 
 def _outcome_fields(outcome: TopicOutcome) -> dict[str, Cell]:
