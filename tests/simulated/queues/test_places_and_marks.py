@@ -34,7 +34,7 @@ async def hold_on_a_machine(world, name, count, then=None, **options):
             if then:
                 await then(jobs)
             is_holding.set()
-            await asyncio.Event().wait()
+            await asyncio.sleep(86_400)  # Without a timer that refers to it, the task could be collected.
 
     machine.spawn(work())
     await world.until(is_holding.is_set)
