@@ -12,6 +12,7 @@ from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.columns import group_indexes, picker
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.inputs import Input
+from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import MemoryBackend
@@ -53,6 +54,9 @@ class MemoryRun(Queries):
             lambda _story: None,
             metrics,
             lambda: self.now_ms - self._wall_start_ms,
+            is_copied=lambda topic: any(
+                COPIED in it for each in self.topics[topic] for it in each.headers or ()
+            ),
             placements=Placements(forms_without_records(layout)),
         )
         self._logs: dict[TopicPartition, list[ConsumedBatch]] = {

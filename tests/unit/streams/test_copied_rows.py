@@ -117,3 +117,23 @@ def test_changed_code_computes_a_copied_row_again_although_it_has_a_later_versio
     app.deploy(partial(program, factor=10))
     app.send("events", k=0)
     assert app.rows("out") == {"k": 10}
+
+
+@pytest.mark.parametrize("write", [lambda it: it.to("rows"), lambda it: it.changes().to("rows")])
+def test_a_join_by_time_stops_at_the_output_of_a_join_of_captured_tables(write):
+    app = joining()
+    write(with_other(app, app.table("one", key=str, value=str)))
+    with pytest.raises(TopologyError, match="join of captured tables"), app.test() as test:
+        capture(test, "r", "a", COPY, topic="one")
+
+
+def test_a_global_table_whose_copied_rows_were_all_deleted_stops_nothing():
+    app = App("a")
+    table = app.table("rows", key=str, value=str, everywhere=True)
+    app.stream("events", key=str).join(table, lambda _, row: [row], latest=True).to("out")
+    with app.test() as test:
+        capture(test, "r", "ada", COPY)
+        capture(test, "d", None, COPY)
+        assert found(test, 5) == []
+        capture(test, "c", "eve", COPY)
+        assert found(test, 5) == ["eve"]

@@ -72,6 +72,8 @@ class Environment:
     """The dead-letter topic's `max_batch_bytes`."""
     can_keep_late: Callable[[], bool] = lambda: True
     """Creates the topic of late records if it is missing, and says whether it may be written."""
+    is_copied: Callable[[str], bool] = lambda _topic: False
+    """Says whether a global table has had a row that was copied from a database."""
     wall_shift_ms: int = 0
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Literal
@@ -41,6 +41,8 @@ MAX_HISTORY_BYTES = 32 * MIB
 
 COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
 """The headers with which the PostgreSQL source says how a row has come about."""
+JOINED = ("streamkeep.joined", b"true")
+"""Says that such a header is that of only one of the rows of a join of tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +79,21 @@ class GlobalLookup(Operator):
     key's codec, and the function that reads the table.
     """
 
+    has_preceded_table = False
+    """As in `TableLookup`."""
+
+    def flush(self) -> None:
+        environment, topic = self.context.environment, self.step.topic
+        if self.has_preceded_table and environment.global_tables[topic]:
+            if environment.is_copied(topic) and topic not in environment.options.accepted:
+                raise _late_copy(self, f"start once with `--accept {topic}`")
+            self.has_preceded_table = False
+
     def receive(self, batch: Columns, _side: int) -> None:
         join, on, codec, read = self.step.config
         tables = self.context.environment.global_tables
+        if not (tables[self.step.topic] or self.step.is_inherited):
+            self.has_preceded_table |= not self.context.environment.is_copied(self.step.topic)
         batch, keys = (batch, batch.keys) if on is None else self.call(on, batch, batch.values)
         find = cache(partial(read, lambda topic, key: tables[topic].get(key)))
         batch, encoded = self.apply(skipping_none(codec.encode), batch, keys)
@@ -114,7 +128,6 @@ class TableLookup(StatefulOperator):
         self._has_timestamps = any(by_timestamp)
         """Whether rows are dated by when they were written, which need not be when they became true."""
         self._dates_copies = self._has_timestamps and all(by_timestamp)
-        self._dates_joined_rows = dates_joined_rows(step)
         self._late: set[tuple[bytes, int]] = set()
         """The keys and times of the records in the current batch whose row is not known."""
         self.table_steps = [] if self._is_aggregate else feeding
@@ -167,17 +180,12 @@ class TableLookup(StatefulOperator):
 
     def _check_captured(self, headers: Sequence[Headers], keys: Sequence[bytes]) -> None:
         """Stop at the rows of a captured table if results would be wrong, or have been."""
-        if self._dates_joined_rows and not self.step.is_inherited:
-            refuse([refusal_of_captured_join(self.step)])
+        if self._has_timestamps and not self.step.is_inherited:
+            refuse(refusals_of_captured_join(self.step, headers))
         copied = (key for key, each in zip(keys, headers, strict=True) if COPIED in each)
         if self.has_preceded_table and any(self.history.find(it, END_OF_TIME) is None for it in copied):
             reset = f"streamctl streams reset {self.context.environment.options.name}"
-            raise StateError(
-                f"step '{self.step.name}' has joined records before its table was copied, so they lack their "
-                "matches",
-                advice=f"To join them again, run `{reset}`. To go on without that, run "
-                f"`{reset} --step {self.step.name}`.",
-            )
+            raise _late_copy(self, f"run `{reset} --step {self.step.name}`")
 
     def receive_watermark(self, watermark: Watermark, side: int) -> None:
         """Handle a watermark from either side, dropping old table versions. Only the stream's watermark is
@@ -262,20 +270,30 @@ def is_captured(headers: Headers) -> bool:
     return COPIED in headers or _UPDATED in headers or _INSERTED in headers
 
 
-def dates_joined_rows(lookup: Step) -> bool:
-    """Return whether a stream's join takes the results of a join of tables as of their rows' timestamps."""
+def goes_by_timestamps(lookup: Step) -> bool:
+    """Return whether a stream's join takes rows as of the timestamps of their records."""
     feeding = list(lookup.inputs[1].upstream())
-    is_joined = all(each.is_table for each in feeding) and any(each.joins_tables for each in feeding)
     has_timestamps = any(each.role is Role.SOURCE and each.config is None for each in feeding)
-    return is_joined and has_timestamps and not lookup.config.is_latest
+    return has_timestamps and all(each.is_table for each in feeding) and not lookup.config.is_latest
 
 
-def refusal_of_captured_join(lookup: Step) -> Refusal:
-    return Refusal(
-        f"step '{lookup.name}' joins a stream with a join of captured tables, whose earlier results are "
-        "unknown, because each table is copied at a time of its own",
-        "Join the stream with each table in turn, or pass latest=True to join with the current rows.",
-        lookup.declared_at,
+def refusals_of_captured_join(lookup: Step, headers: Iterable[Headers]) -> Iterator[Refusal]:
+    """Refuse a join that `goes_by_timestamps`, if it must for rows with these headers."""
+    is_joined = any(each.joins_tables for each in lookup.inputs[1].upstream())
+    if any(is_captured(each) for each in headers if is_joined or JOINED in each):
+        yield Refusal(
+            f"step '{lookup.name}' joins a stream with a join of captured tables, whose earlier results are "
+            "unknown, because each table is copied at a time of its own",
+            "Join the stream with each table in turn, or pass latest=True to join with the current rows.",
+            lookup.declared_at,
+        )
+
+
+def _late_copy(join: Operator, to_go_on: str) -> StateError:
+    return StateError(
+        f"step '{join.step.name}' has joined records before its table was copied, so they lack their matches",
+        advice=f"To join them again, run `streamctl streams reset {join.context.environment.options.name}`. "
+        f"To go on without that, {to_go_on}.",
     )
 
 

@@ -20,6 +20,7 @@ from streamkeep.streams.declared_outputs import DeclaredOutput
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
+from streamkeep.streams.engine.joins import JOINED, is_captured
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.type_hints import with_type_hints
@@ -228,6 +229,13 @@ class Sink(Operator):
     def _output(self) -> DeclaredOutput:
         return DeclaredOutput(self.step.value)
 
+    @cached_property
+    def _marks_joined_rows(self) -> bool:
+        step = self.step
+        while step.inputs and not step.joins_tables:  # A stream's join keeps the headers of its first input.
+            step = step.inputs[0]
+        return step.joins_tables and not self.step.is_inherited
+
     def receive(self, batch: Columns, _side: int) -> None:
         self._write(self.step.topic, batch)
 
@@ -270,7 +278,9 @@ class Sink(Operator):
         times, now_ms = batch.times, self.context.environment.now_ms()
         if max(times) > self.context.environment.latest_time():
             times = [min(time, now_ms) for time in times]
-        self.context.write(Write(topic, batch.keys, batch.values, times, batch.headers, partition))
+        if (headers := batch.headers) and self._marks_joined_rows:
+            headers = [[*it, JOINED] if is_captured(it) and JOINED not in it else it for it in headers]
+        self.context.write(Write(topic, batch.keys, batch.values, times, headers, partition))
 
 
 class RoutingSink(Sink):

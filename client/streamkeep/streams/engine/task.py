@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from streamkeep.streams.engine.compared_text import watch_comparisons
 from streamkeep.streams.engine.context import Context, Environment, Phase, Write
 from streamkeep.streams.engine.fill_work import Code, Work, short_name
 from streamkeep.streams.engine.inputs import Input, Source
-from streamkeep.streams.engine.joins import TableLookup
+from streamkeep.streams.engine.joins import GlobalLookup, TableLookup
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.offset_metadata import (
     OffsetMetadata,
@@ -36,6 +36,8 @@ from streamkeep.streams.errors import StateError
 from streamkeep.streams.losses import has_failures
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.topic_partition import TopicPartition
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, eq=False, slots=True)
@@ -108,16 +110,15 @@ class Task:
 
         When event times are equal, the inputs are processed in this order.
         """
-        self.sources = [each for each in self.inputs if isinstance(each, Source)]
+        self.sources = _of_class(Source, self.inputs)
         self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
-        self.retained = {
-            each.step.topic: each for each in self._stateful if isinstance(each, RetainedWindows)
-        }
-        self.processes = [each for each in self._stateful if isinstance(each, ProcessOperator)]
-        self._windows = [each for each in self._stateful if isinstance(each, FixedWindows)]
+        self.retained = {each.step.topic: each for each in _of_class(RetainedWindows, self._stateful)}
+        self.processes = _of_class(ProcessOperator, self._stateful)
+        self._windows = _of_class(FixedWindows, self._stateful)
         self.interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
         self._concatenate_batches_for_calls(spec.steps)
-        self._lookups = [each for each in self._stateful if isinstance(each, TableLookup)]
+        self._lookups = _of_class(TableLookup, self._stateful)
+        self._joins = [it for it in self.operators.values() if isinstance(it, TableLookup | GlobalLookup)]
         self._mark_looked_up_joins()
         self.resumed: dict[Step, OffsetMetadata] = {}
         """The metadata of the offset at which each input has started."""
@@ -240,7 +241,8 @@ class Task:
         return [each for each in ready if any(each.step in lookup.table_steps for lookup in self._lookups)]
 
     def _progress(self) -> list[int]:
-        return [each.position for each in self.inputs] + [each.time_at_position for each in self.sources]
+        early = [each.has_preceded_table for each in self._joins]
+        return [*(it.position for it in self.inputs), *(it.time_at_position for it in self.sources), *early]
 
     def _flush(self) -> Iterator[StateChange]:
         for step, operator in self.operators.items():
@@ -265,7 +267,7 @@ class Task:
             name: it.frontier.recorded for name, it in corrected.items() if it.frontier.recorded < steps[name]
         }
         retries = sorted(map(short_name, self.context.retries))
-        early = [short_name(each.step.topic) for each in self._lookups if each.has_preceded_table]
+        early = [short_name(each.step.topic) for each in self._joins if each.has_preceded_table]
         offsets = {}
         for each in self.inputs:
             progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
@@ -314,9 +316,14 @@ class Task:
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
             lookup.watermark_dated = max(times) if first.watermark_dated is None else first.watermark_dated
-            lookup.has_preceded_table = short_name(lookup.step.topic) in first.early
+        for join in self._joins:
+            join.has_preceded_table = short_name(join.step.topic) in first.early
         for operator in self._stateful:
             operator.resume()
+
+
+def _of_class(kind: type[T], operators: Iterable[Operator]) -> list[T]:
+    return [each for each in operators if isinstance(each, kind)]
 
 
 def _last_kept(step: str, inputs: Iterable[OffsetMetadata]) -> Kept | None:

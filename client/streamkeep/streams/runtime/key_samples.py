@@ -13,7 +13,7 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.engine.columns import map_column
-from streamkeep.streams.engine.joins import dates_joined_rows, is_captured, refusal_of_captured_join
+from streamkeep.streams.engine.joins import goes_by_timestamps, refusals_of_captured_join
 from streamkeep.streams.engine.key_checks import KeyPlaces
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import Refusal, TopologyError
@@ -120,11 +120,12 @@ async def check_new_steps(client: Client, plan: Plan) -> None:
         it for it in plan.layout.graph.steps if it.role in STATEFUL - {Role.ORDER} and it.topic not in stored
     ]
     refusals = await _misplaced_keys(client, plan, new)
-    for step in (each for each in new if each.role is Role.LOOKUP and dates_joined_rows(each)):
+    for step in (each for each in new if each.role is Role.LOOKUP and goes_by_timestamps(each)):
         for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
             batches = await _read(client, table, plan.existing.get(table, 0), 1)
-            if any(is_captured(headers) for each in batches for headers in each.headers.values()):
-                refusals.append(refusal_of_captured_join(step))
+            refusals += refusals_of_captured_join(
+                step, (it for each in batches for it in each.headers.values())
+            )
     refuse(refusals)
 
 

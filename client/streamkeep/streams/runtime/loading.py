@@ -14,6 +14,7 @@ from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
@@ -115,6 +116,7 @@ class TopicCopy:
     def __init__(self, client: Client, topic: str, key: Codec, *, owns_client: bool = False) -> None:
         self._latest = LatestRows(key.canonical)
         self.rows = self._latest.rows
+        self.is_copied = False
         self._key = key
         self._client = client
         self._owns_client = owns_client
@@ -156,6 +158,7 @@ class TopicCopy:
         if batch.keys is not None:
             keys, values = list(batch.keys), list(batch.values)
             for index, headers in batch.headers.items():
+                self.is_copied |= COPIED in headers
                 values[index] = with_types(values[index], headers)
                 if (columns := key_columns(headers)) and (key := keys[index]) is not None:
                     keys[index] = declared_key(self._key, key, columns)

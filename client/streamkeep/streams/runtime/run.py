@@ -204,6 +204,7 @@ class Run:
             self._client.clock.now_ms,
             deployment.max_letter_bytes,
             can_keep_late=lambda: self._waits.wait_for(deployment.chosen_topics.can_keep_late),
+            is_copied=lambda topic: self._tables[topic].is_copied,
             placements=deployment.placements,
             right_versions=deployment.fill_plan.right_versions,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),

@@ -41,6 +41,8 @@ class Change(NamedTuple):
     """Whether consent was given already, by a reset or by an earlier start of the same program."""
     remedy: str = ""
     """What makes the results exact, unless that is a reset of the whole application."""
+    lasting_token: str = ""
+    """What accepts the change at every start, if it can recur although the program stays the same."""
 
     @property
     def is_exact(self) -> bool:

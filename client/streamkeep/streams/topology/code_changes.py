@@ -11,6 +11,7 @@ from streamkeep.streams.engine.stateless import TableChanges
 from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.changes import Change
+from streamkeep.streams.topology.consent import token_for
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.warning_codes import WarningCode
 from streamkeep.topic_partition import TopicPartition
@@ -30,11 +31,21 @@ def describe_code_changes(
             changes += _of_step(step, layout, plan, committed, new, is_comparable=is_comparable)
             changes += _skipped_updates(layout.graph.app, step, plan, offsets)
     if stored.code != code and stored.code.rpartition(" ")[0] == code.rpartition(" ")[0] != "":
-        cause = " (a constant that the program obtains as it starts has another value)"
-        changes = [each._replace(text=each.text + cause) for each in changes]
+        changes = [_of_constant(layout.graph.app, each) for each in changes]
     # Several changed steps may have the same effect on a step after them, which is said once. Tasks that have
     # yet to commit the recorded program show its changes again.
     return list({each.text: each._replace(is_expected=stored.code == code) for each in changes}.values())
+
+
+def _of_constant(app: str, change: Change) -> Change:
+    """Nothing tells a new rate from a start time, for which neither a reset nor one consent would last."""
+    token = token_for(app, change.text)
+    return change._replace(
+        text=f"{change.text} (a constant that the program obtains as it starts has another value)",
+        remedy=f"If it differs at every start, as a time does, always pass `--accept {token}`. Otherwise, to "
+        f"compute the results again from the inputs, run `streamctl streams reset {app}`",
+        lasting_token=token,
+    )
 
 
 def _skipped_updates(

@@ -1,7 +1,7 @@
 """Refuses a deployment whose results would differ from a fresh run's, until its user accepts that. No I/O.
 
 A token stands for certain changes to one recorded state. Accepting them changes that state, so a token that
-stays in a script or a manifest accepts nothing later.
+stays in a script or a manifest accepts nothing later. Only a `Change.lasting_token` does.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ def ask_consent(
     app: str, stored: About, changes: Iterable[Change], accepted: Container[str]
 ) -> tuple[list[Refusal], str]:
     """Return the refusals of the changes that lack consent, and what `About.accepted` becomes."""
+    changes = (each for each in changes if not (each.lasting_token and each.lasting_token in accepted))
     asked = [(each, each.inexact) for each in changes if each.inexact is not None and not each.is_expected]
     if not asked:
         return [], stored.accepted

@@ -1,0 +1,88 @@
+"""Advice on a start time works for good, and a copy that a join cannot date stops it on every path."""
+
+import time
+from functools import partial
+
+import pytest
+
+from streamkeep.streams import StateError, TopologyError
+from tests.integration.test_streams_deployments import cluster, pair, shop, tokens
+from tests.integration.test_streams_wrong_results import rows, send
+
+__all__ = ["cluster", "shop"]
+
+
+def stamped(shop, factor=1):
+    started = time.time_ns()
+    table = shop.table().map(lambda row: started and row * factor)
+    shop.orders().join(table, pair, latest=True).to(shop.out)
+
+
+def edited(shop):
+    shop.orders().join(shop.table().map(abs), pair, latest=True).to(shop.out)
+
+
+def test_one_token_lets_a_program_with_a_start_time_restart_for_good(shop):
+    shop.send("customers", a=1)
+    shop.send("orders", a=1)
+    shop.run(stamped)
+    with pytest.raises(TopologyError, match="always pass") as refusal:
+        shop.build(stamped).run(shop.bootstrap, until="end")
+    lasting = tokens(refusal.value)[0]
+    with shop.running(stamped, accept=lasting), shop.running(stamped, accept=lasting):
+        pass
+    shop.send("orders", a=2)
+    shop.build(stamped).run(shop.bootstrap, until="end", accept=lasting)
+    assert shop.read() == [("a", [1, 1]), ("a", [2, 1])]
+    for changed in (edited, partial(stamped, factor=2)):
+        with pytest.raises(TopologyError, match="keep their results"):
+            shop.build(changed).run(shop.bootstrap, until="end", accept=lasting)
+
+
+def test_a_join_by_time_with_the_output_of_a_join_of_captured_tables_is_refused(shop):
+    def writer(shop):
+        table = shop.table()
+        table.left_join(table.map(abs), pair).to(shop.other)
+
+    def reader(shop, **options):
+        writer(shop)
+        shop.orders().join(shop.table("other", list), pair, **options).to(shop.out)
+
+    send(shop, "customers", {"op": "r"}, a=1)
+    shop.run(writer)
+    shop.send("orders", a=2)
+    with pytest.raises(TopologyError, match=r"copies.py:\d+: .* captured tables"):
+        shop.run(reader)
+    shop.run(partial(reader, latest=True))
+    assert rows(shop) == {"a": [2, [1, 1]]}
+
+
+def everywhere(shop):
+    table = shop.app.table(shop.topic("customers"), key=str, value=int, everywhere=True)
+    shop.orders().join(table, pair, latest=True).to(shop.out)
+
+
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_late_copy_stops_a_join_with_a_global_table(shop, is_reset):
+    shop.send("orders", a=2)
+    shop.run(everywhere)
+    send(shop, "customers", {"op": "r"}, a=1)
+    with pytest.raises(StateError, match="before its table was copied") as error:
+        shop.run(everywhere)
+    if is_reset:
+        shop.reset()
+    else:
+        assert f"`--accept {shop.topic('customers')}`" in error.value.advice
+        shop.build(everywhere).run(shop.bootstrap, until="end", accept=shop.topic("customers"))
+    shop.run(everywhere)
+    assert rows(shop) == ({"a": [2, 1]} if is_reset else {})
+
+
+def test_a_global_table_that_was_empty_when_it_was_copied_can_be_copied_again(shop):
+    shop.send("orders", a=2)
+    for op in "cr":
+        shop.run(everywhere)
+        send(shop, "customers", {"op": op}, a=1)
+    shop.send("orders", a=3)
+    shop.run(everywhere)
+    assert shop.read() == [("a", [3, 1])]
