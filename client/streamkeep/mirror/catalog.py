@@ -47,6 +47,8 @@ class Catalog:
         self._selects = selects
         self.unselected: set[str] = set()
         """The names of the cluster's other topics, as of the last `read`."""
+        self.hides_schemas = False
+        """Whether ACLs hid the schema registry's topic from the last `read`."""
         self._topics = Topics("", {})
         self._version = ("", 0, 0)
         self._expires_s = float("-inf")
@@ -63,6 +65,7 @@ class Catalog:
             timeout_s=client.request_timeout_s,
             is_fallback=lambda answer: answer.stale,
         )
+        self.hides_schemas = metadata.hides_schemas
         version = (metadata.cluster_id, metadata.cluster_epoch, metadata.metadata_index)
         if version != self._version or client.clock.monotonic() >= self._expires_s:
             names, self.unselected = await _list_topics(client, self._selects)

@@ -50,6 +50,7 @@ FROZEN_DETAIL = (
     "`streamctl mirror switchover` again, or with --cancel"
 )
 MISSING_DETAIL = "the source has no such topic, or ACLs hide it from the link"
+HIDDEN_DETAIL = "ACLs hide the source's topic, on which the link needs `read`"
 RECREATED_DETAIL = "the source has a new topic of this name, which the promoted one keeps from being copied"
 DELETED_DETAIL = "the destination's topic was deleted since the link last reported, or ACLs hide it"
 UNUSED_DETAIL = "the destination has a registry of its own, and the source's has no schemas yet"
@@ -120,11 +121,14 @@ def plan_topics(
     names = {name for name, each in source.topics.items() if each.mirror_of != destination_id}
     names |= {name for name, each in destination.items() if each.mirror.link == config.name}
     names |= config.named_topics
+    hidden = {SCHEMAS_TOPIC} if source.hides_schemas and config.selects_topic(SCHEMAS_TOPIC) else set()
     plans = {}
-    for name in sorted(names):
+    for name in sorted(names | hidden):
         theirs, ours = source.topics.get(name), destination.get(name)
         if ours is not None and ours.mirror.link == config.name:
             state, detail = _state_of_mirror(config, theirs, ours)
+        elif theirs is None and name in hidden:
+            state, detail = State.MISSING, HIDDEN_DETAIL
         else:
             state, detail = _state_without_mirror(theirs, destination_id, ours)
         plans[name] = TopicPlan(state, detail, theirs, ours)

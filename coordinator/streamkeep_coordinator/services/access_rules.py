@@ -41,6 +41,7 @@ from streamkeep_common.errors import to_proto
 from streamkeep_common.mirroring import is_being_restored
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_common.share_groups import possible_owners
+from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.coordinator_pb2 import (
     AlterMirrorsRequest,
@@ -70,6 +71,8 @@ async def _get_metadata(caller: Caller, request: GetMetadataRequest, proceed: Pr
     response: GetMetadataResponse = await proceed(request)
     if not caller.may(DESCRIBE, CLUSTER):
         _hide_load(response.brokers)
+    if SCHEMAS_TOPIC in caller.policy.image().topic_ids:
+        response.hides_schemas = not caller.sees_topic(SCHEMAS_TOPIC)
     if request.asks_write_access:
         response.unwritable_names.extend(each for each in request.names if not caller.may(WRITE, TOPIC, each))
     if request.all_topics:

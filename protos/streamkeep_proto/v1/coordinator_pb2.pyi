@@ -102,6 +102,7 @@ class GetMetadataResponse(_message.Message):
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     UNWRITABLE_NAMES_FIELD_NUMBER: _builtins.int
+    HIDES_SCHEMAS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster id, 22 characters."""
     metadata_index: _builtins.int
@@ -114,6 +115,10 @@ class GetMetadataResponse(_message.Message):
     """
     feature_level: _builtins.int
     """The cluster's feature level; 0 = the coordinator runs 0.8.0 or older, and tells it only in DescribeCluster."""
+    hides_schemas: _builtins.bool
+    """The schema registry's topic exists, but the caller may not describe it, so a copy of its topics would lack their
+    schemas. Coordinators of 0.8.0 leave it false.
+    """
     @_builtins.property
     def coordinators(self) -> _containers.RepeatedCompositeFieldContainer[Global___CoordinatorInfo]:
         """Sorted by id."""
@@ -144,10 +149,11 @@ class GetMetadataResponse(_message.Message):
         cluster_epoch: _builtins.int = ...,
         feature_level: _builtins.int = ...,
         unwritable_names: _abc.Iterable[_builtins.str] | None = ...,
+        hides_schemas: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics", "unwritable_names", b"unwritable_names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "coordinators", b"coordinators", "feature_level", b"feature_level", "hides_schemas", b"hides_schemas", "metadata_index", b"metadata_index", "stale", b"stale", "topics", b"topics", "unwritable_names", b"unwritable_names"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -156,7 +156,9 @@ async def test_appending_to_a_mirror_needs_write_and_alter_for_every_push(world)
             await appender.flush()
 
 
-@pytest.mark.parametrize(("side", "left"), [("west", None), ("west", "create"), ("east", "describe")])
+@pytest.mark.parametrize(
+    ("side", "left"), [("west", None), ("west", "create"), ("east", "describe"), ("east", None)]
+)
 def test_roles_from_before_the_schema_registry_still_allow_a_switchover(side, left):
     simulated()(lambda east: switch_without_the_registry(east, side, left))()
 

@@ -70,7 +70,8 @@ class ClusterSource:
 
     async def describe(self) -> SourceCluster:
         cluster_id, topics = await self._catalog.read()
-        return SourceCluster(cluster_id, {name: source_topic(each) for name, each in topics.items()})
+        selected = {name: source_topic(each) for name, each in topics.items()}
+        return SourceCluster(cluster_id, selected, self._catalog.hides_schemas)
 
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
         request = TakeRestorePointRequest(

@@ -53,6 +53,8 @@ class SourceCluster(NamedTuple):
 
     cluster_id: str
     topics: Mapping[str, SourceTopic]
+    hides_schemas: bool = False
+    """Whether the source has a schema registry whose topic ACLs hide, as a rule for the topic `*` does."""
 
 
 class SourcePartition(NamedTuple):
