@@ -47,11 +47,11 @@ class Mover:
         self._refused_until_s: dict[str, float] = {}
 
     def sort(self, tasks: list[Task]) -> Sorted:
+        outcomes = self._finish_earlier_moves([task for task in tasks if task.job.delivery_count > 1])
         leaving: defaultdict[str, list[Task]] = defaultdict(list)
         for task in tasks:
-            if (ending := self._destination(task)) is not None:
+            if task not in outcomes and (ending := self._destination(task)) is not None:
                 leaving[ending].append(task)
-        outcomes: dict[Task, Outcome] = {}
         last_offsets = {}
         for ending, group in ((ending, part) for ending, each in leaving.items() for part in _parts(each)):
             try:
@@ -63,6 +63,44 @@ class Mover:
                     outcomes |= dict.fromkeys(group, "retry")  # The next attempt looks for the copies.
         store_outcomes([(outcome, task) for task, outcome in outcomes.items()])
         return Sorted([task for task in tasks if task not in outcomes], last_offsets)
+
+    def _finish_earlier_moves(self, tasks: list[Task]) -> dict[Task, Outcome]:
+        """Return the outcomes of the tasks that have a copy already, or of which that is unknown.
+
+        Their earlier worker may have moved tasks that this one would move elsewhere, or not at all.
+        """
+        suspects: defaultdict[str, list[Task]] = defaultdict(list)
+        for task in tasks:
+            for ending in self._possible_endings(task):
+                suspects[ending].append(task)
+        if not suspects:
+            return {}
+        topics = self._cluster.topics
+        outcomes: dict[Task, Outcome] = {}
+        try:
+            existing = ["", *topics.sides([self._topic])[self._topic]]
+        except StreamkeepError as error:
+            _logger.warning("cannot look for copies of tasks of '%s', will retry: %s", self._topic, error)
+            return {task: "retry" for group in suspects.values() for task in group}
+        for ending in filter(suspects.__contains__, existing):
+            by_key = {task.job.id.encode(): task for task in suspects[ending]}
+            since_ms = min(task.job.timestamp_ms for task in by_key.values())
+            try:
+                found = topics.find_keys(self._topic + ending, set(by_key), since_ms=since_ms)
+                outcomes |= {by_key[key]: "ack" for key in found}
+            except StreamkeepError as error:
+                if not self._is_refusal(ending, error):
+                    outcomes |= {task: "retry" for task in by_key.values() if task not in outcomes}
+        return outcomes
+
+    def _possible_endings(self, task: Task) -> list[str]:
+        """Return the endings of the topics to which any worker may have copied the task."""
+        has_priority = self._usual_ending or task.envelope["properties"].get("priority")
+        endings = list(sides.PRIORITY_ENDINGS) if has_priority else []
+        eta = envelopes.eta_of(task.envelope) if task.name else None
+        if eta is not None and sides.is_far(eta, _sent(task)):
+            endings.append(sides.ending_for_eta(eta, _sent(task)))
+        return [*endings, ""] if _far_eta(task) is not None else endings
 
     def _destination(self, task: Task) -> str | None:
         """Return the ending of the topic that gets a copy of the task, or None if it is to run from here."""
@@ -83,14 +121,10 @@ class Mover:
         return crew is not None and not crew.has_older and sides.can_have_sides(self._topic)
 
     def _copy(self, tasks: list[Task], ending: str) -> int | None:
-        """Store the missing copies. Returns the last one's offset if that is due at once."""
+        """Store the copies. Returns the last one's offset if that is due at once."""
         topics, topic = self._cluster.topics, self._topic + ending
         if ending:
             self._join(ending)  # No task may go where this worker cannot follow.
-        if again := [task.job for task in tasks if task.job.delivery_count > 1]:
-            keys = {job.id.encode() for job in again}
-            copied = topics.find_keys(topic, keys, since_ms=min(job.timestamp_ms for job in again))
-            tasks = [task for task in tasks if task.job.id.encode() not in copied]
         if not (tasks := [task for task in tasks if task.job.is_confirmed]):
             return None
         due = [_far_eta(task) for task in tasks]

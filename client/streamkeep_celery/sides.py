@@ -26,7 +26,8 @@ _BANDS = {
 }
 """A topic keeps everything from its oldest waiting task on, so it gets only tasks that wait about as long."""
 _PRIORITIES = {f"--priority-{step}": step for step in range(1, LOWEST_PRIORITY + 1)}
-ENDINGS = (*_BANDS, *_PRIORITIES)
+PRIORITY_ENDINGS = tuple(_PRIORITIES)
+ENDINGS = (*_BANDS, *PRIORITY_ENDINGS)
 """What a side topic adds to the name of its queue's topic, in the order of their ranks."""
 _STRATEGIES = ("round_robin", "priority", "sorted")
 
