@@ -10,7 +10,7 @@ import itertools
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Literal, NamedTuple
 
@@ -28,6 +28,8 @@ Verdict = Literal["begin", "wait", "gone"]
 MAX_TAKE = 1_000
 GATHER_S = 0.02
 """While tasks are waiting, outcomes are gathered for this long, which saves the brokers much work."""
+OTHER_LANES_S = 1.0
+"""How long a mark waits for acknowledgements in other topics, whose outage must not stop this one."""
 SURVEY_S = 5.0
 """How often a channel looks for side topics that other workers have created."""
 
@@ -61,8 +63,7 @@ class Lane:
         """What Celery has decided, and the settler has not seen yet."""
         self.unwanted: list[Task] = []
         """Tasks that Celery never got, and that are to be handed back."""
-        self.early_names: set[str] = set()
-        self.marks: Marks[Task] = Marks(lambda task: task.name in self.early_names)
+        self.marks: Marks[Task] = Marks()
         self.may_take, self.may_settle, self.may_mark = (threading.Condition(lock) for _ in range(3))
         self.settler: threading.Thread | None = None
         self.marker: threading.Thread | None = None
@@ -86,9 +87,9 @@ class Ticket(NamedTuple):
     def is_lost(self) -> bool:
         return self.task.job.is_lost and self.task in self.lane.unacknowledged
 
-    def ask(self, *, is_early: bool, slots: int) -> Verdict:
-        """`is_early` means that the task has no `acks_late`, and `slots` is the size of the pool."""
-        return self.intake.ask(self.lane, self.task, is_early=is_early, slots=slots)
+    def ask(self, *, is_early: bool) -> Verdict:
+        """Call it only when a slot is free for the task. `is_early` means that it has no `acks_late`."""
+        return self.intake.ask(self.lane, self.task, is_early=is_early)
 
     def wait(self) -> bool:
         """Wait briefly for another verdict than "wait", and return whether there is one."""
@@ -107,6 +108,7 @@ class Intake:
         self._cluster, self._ordering, self._on_change = cluster, ordering, on_change
         self._lock = threading.RLock()  # Celery's signal handlers cancel consumers.
         self._may_begin, self._may_survey = threading.Condition(self._lock), threading.Condition(self._lock)
+        self._has_settled = threading.Condition(self._lock)
         self._prefetch: Prefetch[Lane, Task] = Prefetch()
         self._subscriptions: list[Subscription] = []
         self._lanes: list[Lane] = []
@@ -181,7 +183,7 @@ class Intake:
         with self._lock:
             if lane.unacknowledged.pop(task, None) is None:
                 return  # `close` has been quicker.
-            lane.marks.remove(task)
+            lane.marks.finish(task, is_acknowledged=outcome == "ack")
             self._prefetch.finished(time.monotonic())
             lane.outcomes.append((outcome, task))
             if len(lane.outcomes) == 1:
@@ -206,19 +208,14 @@ class Intake:
 
     # --- for tickets ---
 
-    def ask(self, lane: Lane, task: Task, *, is_early: bool, slots: int) -> Verdict:
+    def ask(self, lane: Lane, task: Task, *, is_early: bool) -> Verdict:
         with self._lock:
-            if is_early and task.name:
-                lane.early_names.add(task.name)
-            verdict, now_s = self._verdict(lane, task, is_early=is_early), time.monotonic()
-            if not is_early or verdict == "gone":
-                return verdict
-            if verdict == "begin":
-                lane.marks.begin(task, slots, now_s)
+            verdict = self._verdict(lane, task, is_early=is_early)
+            if is_early and verdict == "begin":
                 lane.unacknowledged[task] = True
-            if lane.marker is None:
-                lane.marker = self._start_thread(partial(self._keep_marking, lane))
-            if verdict == "wait" or lane.marks.is_running_low(now_s):
+            elif is_early and verdict == "wait":
+                if lane.marker is None:
+                    lane.marker = self._start_thread(partial(self._keep_marking, lane))
                 lane.may_mark.notify()
             return verdict
 
@@ -341,9 +338,6 @@ class Intake:
                 self._prefetch.expect(lane.source.lanes[ending], offset, now_s)
             highest = max(jobs.offsets, default=-1)
             self._prefetch.arrived(lane, tasks, now_s, has_more=jobs.has_more, offset=highest)
-            lane.marks.add(tasks)
-            if lane.marks.is_running_low(now_s):
-                lane.may_mark.notify()
         return len(taken) - len(tasks)
 
     def _open_patiently(self, lane: Lane, job: Job[bytes, bytes]) -> Task | None:
@@ -366,29 +360,40 @@ class Intake:
 
     def _keep_marking(self, lane: Lane) -> None:
         while (change := self._wait_for_marks(lane)) is not None:
-            (tasks, is_started), asked_s = change, time.monotonic()
+            tasks, spent = change
             try:
-                Jobs.of(task.job for task in tasks).mark(is_started=is_started)
+                Jobs.of(task.job for task in tasks).mark(acknowledge=[task.job for task in spent])
             except StreamkeepError:
                 if not lane.is_over:
                     raise
                 return
-            if is_started:
-                with self._lock:
-                    lane.marks.stored(tasks, asked_s, time.monotonic())
-                    self._may_begin.notify_all()
-                self._on_change()
+            with self._lock:
+                lane.marks.stored(tasks)
+                self._note_settled(lane, spent)
+                self._may_begin.notify_all()
+            self._on_change()
 
-    def _wait_for_marks(self, lane: Lane) -> tuple[list[Task], bool] | None:
-        """Return the next tasks to mark (True) or to unmark (False), or None once the lane is over."""
+    def _wait_for_marks(self, lane: Lane) -> tuple[list[Task], list[Task]] | None:
+        """Return the next tasks to mark, and those to acknowledge with them. None once the lane is over."""
         with self._lock:
-            while not lane.is_over:
-                if tasks := lane.marks.to_unmark(now_s := time.monotonic()):
-                    return tasks, False
-                if tasks := lane.marks.to_mark(now_s):
-                    return tasks, True
-                lane.may_mark.wait(lane.marks.check_after_s)
-        return None
+            lane.may_mark.wait_for(lambda: lane.is_over or lane.marks.to_mark())
+            if lane.is_over:
+                return None
+            tasks = lane.marks.to_mark()
+            for other in [each for each in self._lanes if each is not lane and each.marks.spent]:
+                self._wait_for_spent(other)
+            return tasks, list(lane.marks.spent)
+
+    def _wait_for_spent(self, lane: Lane) -> None:
+        """Wait until the tasks of the lane that have left their slots can no longer become dead letters."""
+        spent = list(lane.marks.spent)
+        self._has_settled.wait_for(lambda: lane.marks.spent.isdisjoint(spent), OTHER_LANES_S)
+        lane.marks.spent.difference_update(spent)
+
+    def _note_settled(self, lane: Lane, tasks: Iterable[Task]) -> None:
+        if lane.marks.spent:
+            lane.marks.spent.difference_update(tasks)
+            self._has_settled.notify_all()
 
     # --- settling ---
 
@@ -407,18 +412,18 @@ class Intake:
         with self._lock:
             if not lane.outcomes and not lane.is_over:
                 lane.may_settle.wait(SURPLUS_S / 2)
-            if lane.outcomes and self._prefetch.waiting(lane) > len(lane.outcomes):
+            may_hold_up_marks = bool(lane.marks.spent) and len(self._lanes) > 1
+            if lane.outcomes and self._prefetch.waiting(lane) > len(lane.outcomes) and not may_hold_up_marks:
                 lane.may_settle.wait(GATHER_S)
             outcomes, lane.outcomes = lane.outcomes, []
             unwanted, lane.unwanted = lane.unwanted, []
             if not lane.is_asking:
                 unwanted += self._prefetch.surplus(lane, time.monotonic())
-            for task in unwanted:
-                lane.marks.remove(task)
             is_over, lane.is_returning = lane.is_over, bool(unwanted)
         store_outcomes([*outcomes, *(("release", task) for task in unwanted)])
         with self._lock:
             lane.is_returning = False
+            self._note_settled(lane, (task for _, task in outcomes))
             self._prefetch.settled(len(outcomes), time.monotonic())
             self._wake_takers()
         if self._held_up or self._prefetch.is_ranked:

@@ -51,7 +51,7 @@ def _send_to_child(consumer: Any, request: Any, pool: Any, *, is_retry: bool, **
 
     del request.execute_using_pool
     ticket: Ticket = request.message.ticket
-    verdict = ticket.ask(is_early=not request.task.acks_late, slots=pool.num_processes)
+    verdict = ticket.ask(is_early=not request.task.acks_late)
     if verdict == "begin":
         return request.execute_using_pool(pool, **options)
     # Celery's handler of this error turns to the next task by recursion, so each gets a turn of the loop.
@@ -70,7 +70,7 @@ def _run_here(consumer: Any, request: Any, *details: Any, **named: Any) -> None:
     ticket: Ticket = request.message.ticket
     is_early, verdict = not request.task.acks_late, "wait"
     try:
-        while (verdict := ticket.ask(is_early=is_early, slots=consumer.pool.num_processes)) == "wait":
+        while (verdict := ticket.ask(is_early=is_early)) == "wait":
             # These are exit codes. A stopping worker does not sit out an outage to begin a task.
             if not ticket.wait() and (state.should_stop, state.should_terminate) != (None, None):
                 break

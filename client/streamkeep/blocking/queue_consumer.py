@@ -98,9 +98,9 @@ class Jobs(BaseJobs[Job[K, V]]):
         """Hand every job that has no outcome yet back to the queue; see `streamkeep.Jobs.release`."""
         PORTAL.call(partial(self._release, keep_places=keep_places))
 
-    def mark(self, *, is_started: bool) -> None:
-        """Store whether the jobs may have begun; see `streamkeep.Jobs.mark`."""
-        PORTAL.call(partial(self._owner.mark, self._jobs, is_started=is_started))
+    def mark(self, *, acknowledge: Sequence[Job[K, V]] = ()) -> None:
+        """Store that the jobs may have begun; see `streamkeep.Jobs.mark`."""
+        PORTAL.call(partial(self._owner.mark, self._jobs, acknowledge))
 
 
 class QueueConsumer(Handle, Generic[K, V]):

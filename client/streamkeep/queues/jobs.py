@@ -84,7 +84,7 @@ class Owner(Protocol):
         """Report the jobs' outcome (`verdict`) to the broker, and wait until it is stored."""
         ...
 
-    async def mark(self, jobs: Sequence[AnyJob], *, is_started: bool) -> None: ...
+    async def mark(self, jobs: Sequence[AnyJob], finished: Sequence[AnyJob]) -> None: ...
 
     def return_in_place(self, jobs: Sequence[AnyJob]) -> None: ...
 
@@ -394,10 +394,11 @@ class Jobs(BaseJobs[Job[K, V]]):
         """
         await self._release(keep_places=keep_places)
 
-    async def mark(self, *, is_started: bool) -> None:
-        """Store whether the jobs may have begun, for work that must never begin twice. If this worker dies,
+    async def mark(self, *, acknowledge: Sequence[Job[K, V]] = ()) -> None:
+        """Store that the jobs may have begun, for work that must never begin twice. If this worker dies,
         a marked job becomes a dead letter instead of running again. Any outcome removes the mark.
+        `acknowledge` has earlier jobs of the same consumer, which the same write acknowledges.
 
         The call waits out an outage. It also returns if the jobs are lost, so check `is_confirmed` next.
         """
-        await self._owner.mark(self._jobs, is_started=is_started)
+        await self._owner.mark(self._jobs, acknowledge)

@@ -70,21 +70,33 @@ def test_deployments_repeat_no_quick_task_lose_none_and_keep_their_order(shop, a
     assert is_drained(admin, queue) and not admin.describe_queue(queue).dead
 
 
+def dead_letters(cluster, admin, queue):
+    """Return the first argument of each dead letter's task."""
+    if not admin.describe_queue(queue).dead:
+        return []
+    with Consumer(cluster.bootstrap) as consumer:
+        consumer.assign([(f"{queue}.dead", 0)], start="earliest")
+        records = consumer.records(until=consumer.end_offsets([(f"{queue}.dead", 0)]))
+        return [str(json.loads(json.loads(each.value)["body"])[0][0]) for each in records]
+
+
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
-def test_after_a_kill_each_quick_task_has_begun_once_or_is_a_dead_letter(shop, cluster, admin, queue, pool):
-    numbers = send_numbers(shop, 600, 0.002)
-    first = shop.worker("first", *QUIET, "--pool", pool)
+def test_after_a_kill_each_quick_task_runs_once_but_for_one_in_each_slot(shop, cluster, admin, queue, pool):
+    names = {"prefork": ["celery"], "threads": ["celery", "other"]}[pool]
+    numbers = [str(number) for number in range(300)]
+    topics = [queue.removesuffix("celery") + name for name in names]
+    for number in numbers:
+        shop.send("mark", number, queue=names[int(number) % len(names)])
+    options = (*QUIET, "-c2", "--pool", pool, "--queues", ",".join(names))
+    first = shop.worker("first", *options, is_awaited=False)
     until(lambda: len(shop.notes()) >= 100)
     kill(first)
-    shop.worker("second", *QUIET, "--pool", pool)
-    until(lambda: is_drained(admin, queue))
-    letters = set()
-    if admin.describe_queue(queue).dead:
-        with Consumer(cluster.bootstrap) as consumer:
-            consumer.assign([(f"{queue}.dead", 0)], start="earliest")
-            for record in consumer.records(until=consumer.end_offsets([(f"{queue}.dead", 0)])):
-                letters.add(str(json.loads(json.loads(record.value)["body"])[0][0]))
-    until(lambda: len(set(numbers) - letters - set(shop.notes())) <= 2)  # Those two were cut off.
+    second = shop.worker("second", *options)
+    until(lambda: all(is_drained(admin, each) for each in topics))
+    stop(second)
+    letters = {letter for each in topics for letter in dead_letters(cluster, admin, each)}
+    assert len(letters) <= 2
+    assert len(set(numbers) - set(shop.notes())) <= 2  # Each is a dead letter, or was cut off.
     assert max(Counter(shop.notes()).values()) == 1
 
 

@@ -95,10 +95,9 @@ def test_a_job_that_is_released_again_and_again_starves_no_other():
 @pytest.mark.parametrize("restarts_host", [False, True])
 def test_only_the_jobs_that_a_dead_worker_had_marked_become_dead_letters(restarts_host):
     async def mark(jobs):
-        await Jobs.of(jobs[:4]).mark(is_started=True)
-        await Jobs.of(jobs[1:2]).mark(is_started=False)
+        await Jobs.of(jobs[2:4]).mark()
         await jobs[2].release()
-        await jobs[3].ack()
+        await Jobs.of(jobs[:1]).mark(acknowledge=[jobs[3]])
 
     async def story(world):
         await world.send(numbered(5))
@@ -128,7 +127,7 @@ def test_no_job_is_confirmed_while_the_host_is_silent_and_a_mark_waits_for_it():
             jobs = await queue.take(1)
             assert jobs[0].is_confirmed
             world.cluster.brokers[1].kill()
-            marking = asyncio.create_task(jobs.mark(is_started=True))
+            marking = asyncio.create_task(jobs.mark())
             await asyncio.sleep(100)
             assert not (jobs[0].is_confirmed or jobs[0].is_lost or marking.done())
             await world.cluster.start_broker(1)

@@ -1,10 +1,8 @@
 """The transport's pure parts that decide which task goes next, and which tasks are marked as started."""
 
-import random
-
 import pytest
 
-from streamkeep_celery.marks import MAX_AHEAD_S, Marks
+from streamkeep_celery.marks import Marks
 from streamkeep_celery.names import Names
 from streamkeep_celery.prefetch import COPY_PATIENCE_S, SURPLUS_S, Prefetch
 from streamkeep_celery.sides import ENDINGS, Ordering
@@ -82,45 +80,23 @@ def test_the_latest_tasks_are_handed_back():
     assert prefetch.surplus("q", SURPLUS_S) == [2, 3, 4]
 
 
-def begin(marks, task, now_s, slots=1):
-    marks.need(task)
-    if marks.is_missing(task):
-        marks.stored(marks.to_mark(now_s), now_s, now_s)
-    marks.begin(task, slots, now_s)
+def test_only_the_tasks_that_slots_wait_for_are_marked_and_together():
+    marks = Marks()
+    assert marks.to_mark() == []
+    marks.need(1), marks.need(2)
+    assert marks.to_mark() == [1, 2] and marks.is_missing(1)
+    marks.need(3)
+    marks.stored([1, 2])
+    marks.need(1)
+    assert marks.to_mark() == [3] and not marks.is_missing(1)
 
 
-def test_filling_the_slots_marks_no_task_ahead():
-    marks = Marks(lambda _task: True)
-    marks.add(list(range(32)))
-    for task in range(8):
-        begin(marks, task, 0, slots=8)
-    assert marks.to_mark(0) == [] and marks.check_after_s is None
-
-
-def test_quick_tasks_are_marked_ahead_until_a_slow_one_comes_but_never_those_with_acks_late():
-    marks = Marks(lambda task: task % 2 == 0)
-    marks.add(list(range(100)))
-    for task in range(0, 20, 2):
-        begin(marks, task, 0)
-    marks.stored(marks.to_mark(0), 0, 0)
-    unmarked = marks.to_unmark(2 * MAX_AHEAD_S)
-    assert unmarked and unmarked == list(range(20, 20 + 2 * len(unmarked), 2))
-    assert marks.to_mark(2 * MAX_AHEAD_S) == [] and marks.check_after_s is None
-
-
-@pytest.mark.parametrize("seed", range(20))
-def test_no_task_begins_unless_the_cluster_has_its_mark(seed):
-    rng, marks, in_cluster, now_s, task = random.Random(seed), Marks(lambda _task: True), set(), 0.0, 0
-    marks.add(list(range(1_000)))
-    for _ in range(500):
-        now_s += rng.choice([0, 0, 0.001, 0.01, 0.3])
-        if rng.random() < 0.3:
-            in_cluster.difference_update(marks.to_unmark(now_s))
-            in_cluster.update(tasks := marks.to_mark(now_s))
-            marks.stored(tasks, now_s - 0.005, now_s)
-        marks.need(task)
-        if not marks.is_missing(task):
-            assert task in in_cluster
-            marks.begin(task, 1, now_s)
-            task += 1
-    assert task > 50
+def test_only_a_marked_task_that_celery_has_acknowledged_goes_with_the_next_mark():
+    marks = Marks()
+    marks.need("ran"), marks.need("returned"), marks.need("withdrawn")
+    marks.finish("withdrawn", is_acknowledged=False)
+    marks.stored(["ran", "returned", "withdrawn"])
+    marks.finish("ran", is_acknowledged=True)
+    marks.finish("returned", is_acknowledged=False)
+    marks.finish("late", is_acknowledged=True)
+    assert marks.spent == {"ran"} and marks.to_mark() == []
