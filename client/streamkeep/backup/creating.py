@@ -91,7 +91,8 @@ async def create_backup(
     `open_bucket` is given the URL of the cluster's bucket. Backups that have expired are removed from it.
     `progress` counts the partitions that have been uploaded, and `on_upload` their offsets.
     Topics with `tier=off` are left out, with a warning. Raises BackupError if no topic remains, or if the
-    records are not uploaded within `wait_s`.
+    records are not uploaded within `wait_s`. If only some topics of the whole cluster are at fault, the
+    others first get a partial backup, which may take half as long again.
 
     A topic with `max_compaction_lag_ms` is uploaded afresh if compaction has removed values from it. If that
     outlasts `wait_s`, the backup uses its earlier objects and names it in `unerased_topics`. With
@@ -110,31 +111,34 @@ async def create_backup(
         reported_attempt(client, is_of_cluster=not topics) as attempt,
         Archive(open_bucket(url), clock=client.clock, rng=client.rng) as archive,
     ):
-        creation = _Creation(
-            client, archive, topics, exclude, progress, on_upload=on_upload, attempt=attempt, users=users
+        create = partial(
+            _Creation, client, archive, topics, progress=progress, on_upload=on_upload, users=users
         )
-        await creation.select()
-        ending = LeaseBackupRequest(lease_id=client.rng.randbytes(ID_BYTES))
-        is_made = False
         try:
-            await tiers.lease(
-                client, LeaseBackupRequest(lease_id=ending.lease_id, duration_ms=round(wait_s * 1_000))
-            )
-            backup = await creation.run(wait_s, require_erasure=require_erasure)
-            is_made = True
-            verdict = verdict_of(backup.info, (), follows_another=creation.is_empty_replacement)
-            # Nobody has chosen to leave out what ACLs hide, so health must not pass over that.
-            attempt.outcome = BACKUP_FAILED if backup.stored.scope.has_hidden_topics else _OUTCOMES[verdict]
-            ending.is_complete = await _counts(archive, backup, verdict)
-        finally:
-            try:
-                await tiers.lease(client, ending, timeout_s=None if is_made else _RELEASE_S)
-            except StreamkeepError as error:
-                _logger.warning(
-                    "could not end the backup's lease, which expires within %g s: %s", wait_s, error
-                )
-        await _forget_expired(client, archive, backup)
-        return backup.info
+            return await create(exclude, attempt=attempt).make(wait_s, require_erasure=require_erasure)
+        except _FaultyTopicsError as fault:
+            error, faulty = fault.error, fault.topics
+        # Beside an operator's own partial backups, one that lacks even more would count as the newest.
+        if topics or exclude or not faulty:
+            raise error
+        others = create(faulty, attempt=Attempt())  # For health, the attempt has still failed.
+        try:
+            name = (await others.make(wait_s / 2, require_erasure=require_erasure)).name
+        except (_FaultyTopicsError, StreamkeepError) as second:
+            _logger.info("could not back up the other topics either: %s", second)
+            raise error from None
+        raise BackupError(
+            f"{error.message}; all topics but {listed(faulty)} are in the partial backup {name}",
+            advice=error.advice,
+        )
+
+
+class _FaultyTopicsError(Exception):
+    """Carries the `error` of a backup that may succeed without `topics`, of which there may be none."""
+
+    def __init__(self, topics: Collection[str], message: str, advice: str) -> None:
+        super().__init__(message)
+        self.topics, self.error = sorted(topics), BackupError(message, advice=advice)
 
 
 def erasure_warning(subject: str, topics: Collection[str]) -> str:
@@ -190,8 +194,8 @@ class _Creation:
         archive: Archive,
         topics: Collection[str],
         exclude: Collection[str],
-        progress: Progress,
         *,
+        progress: Progress,
         on_upload: OnProgress,
         attempt: Attempt,
         users: bool,
@@ -210,9 +214,37 @@ class _Creation:
         self._untiered: list[TopicInfo] = []
         self._described: dict[str, TopicInfo] = {}
         self._waiting: Collection[TopicPartition] = ()
+        self._with_records: set[str] = set()
         self._last_error = ""
         self._draft: _Draft | None = None
         self._last_upload_share = math.inf
+
+    async def make(self, wait_s: float, *, require_erasure: bool) -> BackupInfo:
+        """Make the backup under a lease, and then remove the expired ones."""
+        client, archive = self._client, self._archive
+        await self.select()
+        ending = LeaseBackupRequest(lease_id=client.rng.randbytes(ID_BYTES))
+        is_made = False
+        try:
+            await tiers.lease(
+                client, LeaseBackupRequest(lease_id=ending.lease_id, duration_ms=round(wait_s * 1_000))
+            )
+            backup = await self.run(wait_s, require_erasure=require_erasure)
+            is_made = True
+            verdict = verdict_of(backup.info, (), follows_another=self.is_empty_replacement)
+            # Nobody has chosen to leave out what ACLs hide, so health must not pass over that.
+            has_hidden_topics = backup.stored.scope.has_hidden_topics
+            self._reported.outcome = BACKUP_FAILED if has_hidden_topics else _OUTCOMES[verdict]
+            ending.is_complete = await _counts(archive, backup, verdict)
+        finally:
+            try:
+                await tiers.lease(client, ending, timeout_s=None if is_made else _RELEASE_S)
+            except StreamkeepError as error:
+                _logger.warning(
+                    "could not end the backup's lease, which expires within %g s: %s", wait_s, error
+                )
+        await _forget_expired(client, archive, backup)
+        return backup.info
 
     async def select(self) -> list[SourceTopic]:
         """Return those of the selected topics that can be backed up. Raises BackupError if there are none."""
@@ -236,7 +268,8 @@ class _Creation:
             raise BackupError(
                 f"there is no topic to back up, because {names} have tier=off", advice=_TIER_THEM
             )
-        raise BackupError("there is no topic to back up", advice="Mirrors are backed up in their source.")
+        advice = "Mirrors are backed up in their source." if self._mirrors else "Create one first."
+        raise BackupError("there is no topic to back up", advice=advice)
 
     async def run(self, wait_s: float, *, require_erasure: bool) -> Backup:
         try:
@@ -252,7 +285,7 @@ class _Creation:
         await backup.store()
         return backup
 
-    async def _too_slow(self, wait_s: float) -> BackupError:
+    async def _too_slow(self, wait_s: float) -> _FaultyTopicsError:
         waiting, what = self._waiting, "uploaded"
         advice = (
             "The uploads go on, so run this again when they have caught up. See `streamctl tier status`, and "
@@ -267,7 +300,18 @@ class _Creation:
         reasons = [f"{listed(waiting)} had not been {what}"] if waiting else []
         reasons += sorted(await tiers.upload_problems(self._client, waiting))[:5]
         why = "; ".join(filter(None, [*reasons, self._last_error])) or "the cluster or the bucket is slow"
-        return BackupError(f"no backup was made within {wait_s:g} s: {why}", advice=advice)
+        message = f"no whole backup was made within {wait_s:g} s: {why}"
+        return _FaultyTopicsError(self._stuck_topics(), message, advice)
+
+    def _stuck_topics(self) -> set[str]:
+        """Return the topics that have no leader for a partition, or whose uploads alone have not ended."""
+        offline = {
+            name
+            for name, topic in self._described.items()
+            if is_tiered(topic) and not all(each.leader for each in topic.partitions)
+        }
+        behind = {each.topic for each in self._waiting}
+        return (offline | behind) if behind < self._with_records else offline
 
     async def _try(self) -> _Draft | None:
         try:
@@ -340,18 +384,23 @@ class _Creation:
         """Give the draft this content, having checked that the bucket has the objects of `partitions`."""
         backup = Backup(self._archive, draft.folder, draft.name, content)
         sizes, archived = dict(draft.sizes), dict(draft.archived)
+        absent: dict[str, str] = {}
 
         async def check(partition: TopicPartition) -> None:
             pieces = await backup.pieces(partition)
-            for absence in await backup.absences(partition, pieces):
-                raise BackupError(
-                    f"no backup was made, because {absence}",
-                    advice="Put the object back from a copy, or run `streamctl tier repair`.",
-                )
+            if absences := await backup.absences(partition, pieces):
+                absent[partition.topic] = next(iter(absences))
+                return
             sizes[partition] = sum(each.size_bytes for each in pieces)
             archived[partition] = await self._archive.request(partial(self._probe, draft.folder, pieces))
 
         await in_parallel(check, partitions)
+        if absent:
+            raise _FaultyTopicsError(
+                absent,
+                f"no whole backup was made, because {absent[min(absent)]}",
+                "Put the object back from a copy, or run `streamctl tier repair`.",
+            )
         draft.content, draft.sizes, draft.archived = content, sizes, archived
 
     async def _probe(self, folder: str, pieces: Collection[Piece]) -> str:
@@ -371,7 +420,7 @@ class _Creation:
         }
         total = len(ends)
         pointers: dict[TopicPartition, TierRecord] = {}
-        self._waiting = ends
+        self._waiting, self._with_records = ends, {each.topic for each in ends}
         left = {
             each: at.end_offset - at.log_start_offset for each, at in partitions_of(point) if each in ends
         }
