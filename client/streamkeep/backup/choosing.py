@@ -115,10 +115,20 @@ async def _usual_backup(archive: Archive, choice: Choice) -> Backup | None:
         return None
     try:
         return await archive.find(choice.name, at_ms=choice.at_ms, topics=choice.topics)
-    except NoBackupError:
-        if not choice.allows_manifests:
-            raise
-        return None
+    except NoBackupError as error:
+        if choice.allows_manifests:
+            return None
+        if choice.name is None and choice.at_ms is None and (uploaded := await _uploaded_topics(archive)):
+            error.advice = (
+                f"It has uploads of {', '.join(uploaded)}, whose records come back without settings and "
+                "groups if you name each topic with --topic."
+            )
+        raise
+
+
+async def _uploaded_topics(archive: Archive) -> list[str]:
+    folders = [each for it in await archive.cluster_folders() for each in await archive.folders_in(it)]
+    return sorted({name for name, _ in filter(None, map(parse_topic_folder, folders))})
 
 
 def _lacking(backup: Backup, choice: Choice) -> str:
