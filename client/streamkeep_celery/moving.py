@@ -48,12 +48,8 @@ class Mover:
 
     def sort(self, tasks: list[Task]) -> Sorted:
         outcomes = self._finish_earlier_moves([task for task in tasks if task.job.delivery_count > 1])
-        leaving: defaultdict[str, list[Task]] = defaultdict(list)
-        for task in tasks:
-            if task not in outcomes and (ending := self._destination(task)) is not None:
-                leaving[ending].append(task)
         last_offsets = {}
-        for ending, group in ((ending, part) for ending, each in leaving.items() for part in _parts(each)):
+        for ending, group in self._moves([task for task in tasks if task not in outcomes]):
             try:
                 if (offset := self._copy(group, ending)) is not None:
                     last_offsets[ending] = offset
@@ -63,6 +59,14 @@ class Mover:
                     outcomes |= dict.fromkeys(group, "retry")  # The next attempt looks for the copies.
         store_outcomes([(outcome, task) for task, outcome in outcomes.items()])
         return Sorted([task for task in tasks if task not in outcomes], last_offsets)
+
+    def _moves(self, tasks: list[Task]) -> list[tuple[str, list[Task]]]:
+        """Return the tasks of each write of copies, with the ending of its topic."""
+        leaving: defaultdict[str, list[Task]] = defaultdict(list)
+        for task in tasks:
+            if (ending := self._destination(task)) is not None:
+                leaving[ending].append(task)
+        return [(ending, part) for ending, each in leaving.items() for part in _parts(each)]
 
     def _finish_earlier_moves(self, tasks: list[Task]) -> dict[Task, Outcome]:
         """Return the outcomes of the tasks that have a copy already, or of which that is unknown.
