@@ -46,11 +46,11 @@ def apply_every_slot(self, slots, correct=Journal.replay):
     )
 
 
-def free_key_on_retry(self, each, outcome, due_ms=0, correct=Dispatcher._wait):
+def free_key_on_retry(self, each, outcome, due_ms=0, *, keeps_place=False, correct=Dispatcher._wait):
     if due_ms and each.key:
         self.key_order.remove_and_unblock([each])
         each = each._replace(key=NO_KEY)
-    correct(self, each, outcome, due_ms)
+    correct(self, each, outcome, due_ms, keeps_place=keeps_place)
 
 
 async def leave_letter_unawaited(*arguments, correct=letters.send_dead_letter, **options):

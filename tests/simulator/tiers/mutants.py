@@ -55,7 +55,7 @@ def shorten_the_folder():
         return f"{topic}-{topic_id[:8].hex()}"
 
     return _all(
-        patch.object(names, "topic_folder_name", short), patch.object(tier_store, "topic_folder_name", short)
+        patch.object(names, "topic_folder_name", short), patch.object(deletion, "topic_folder_name", short)
     )
 
 
