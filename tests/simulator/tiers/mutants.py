@@ -24,7 +24,7 @@ from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_broker.tier.store import Store
 from streamkeep_common.settings import TopicSettings
 from streamkeep_common.tier import names
-from streamkeep_coordinator.metadata import mirrors, tier_pointers, tier_store
+from streamkeep_coordinator.metadata import deletion, mirrors, tier_pointers, tier_store
 from streamkeep_coordinator.storage import force
 from tests.simulator.mutant import Mutant, look_with
 from tests.simulator.tiers import accidents, scenes
