@@ -57,6 +57,8 @@ class PartitionTier:
         self.is_leased = False
         self.is_closed = False
         """Whether the topic is being deleted, which waits until this partition has been uploaded."""
+        self.partition_count = 0
+        """That of the topic. Manifests record it, since the bucket shows no sign of an empty partition."""
         self.wake_manager = on_wanted
         self.damages: dict[str, int] = {}
         """The errors that readers and checks have met, oldest first, each with an offset that gave it."""
@@ -207,7 +209,7 @@ class PartitionTier:
         self.is_leased = is_leased(image.tier_store, now_ms)
         if topic.closed_at_ms and not self.is_closed:
             self.wake_manager()
-        self.is_closed = bool(topic.closed_at_ms)
+        self.is_closed, self.partition_count = bool(topic.closed_at_ms), len(topic.partitions)
         self.limit_log()
         self._release(self.pointer.released_offset)
         self._inherit_gaps()

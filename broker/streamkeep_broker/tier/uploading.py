@@ -94,7 +94,7 @@ class Upload:
         )
         if not plan.starts_over:
             self.manifest.CopyFrom(covered)
-        self.manifest.name = str(name)
+        self.manifest.name, self.manifest.partition_count = str(name), tier.partition_count
         self._aborted = AbortedIndex(log.transactions.aborted.since(plan.from_offset))
         self._segments = {each.base_offset: each for each in plan.segments}
         if plan.segments:

@@ -119,7 +119,8 @@ def add_topic(
     content: StoredBackup, topic: str, topic_id: bytes, uploads: list[Upload], successor: TopicInfo
 ) -> list[Upload]:
     """Add a topic that has these `uploads` to `content`, and return them for all its partitions."""
-    uploads = uploads + [Upload(TierManifest())] * (len(successor.partitions) - len(uploads))
+    count = len(successor.partitions) or _recorded_partition_count(uploads)
+    uploads = uploads + [Upload(TierManifest())] * (count - len(uploads))
     manifests, overrides = [each.manifest for each in uploads], overrides_in(successor)
     point = content.point.topics.add(topic=topic, topic_id=topic_id)
     for each in manifests:
@@ -135,11 +136,17 @@ def add_topic(
     return uploads
 
 
+def _recorded_partition_count(uploads: list[Upload]) -> int:
+    """Return 0 if only an earlier release has uploaded."""
+    return max((each.manifest.partition_count for each in uploads), default=0)
+
+
 def findings_about(topic: str, uploads: list[Upload]) -> Iterator[Finding]:
     """Say what a topic lacks that is restored from these `uploads`."""
     yield findings.FROM_MANIFESTS(topic=topic)
     yield findings.SETTINGS_LOST(topic=topic)
-    yield findings.PARTITIONS_UNKNOWN(topic=topic, total=len(uploads))
+    if not _recorded_partition_count(uploads):
+        yield findings.PARTITIONS_UNKNOWN(topic=topic, total=len(uploads))
     for number, (manifest, has_later_objects) in enumerate(uploads):
         if not manifest.name:
             yield findings.NOT_UPLOADED(topic=topic, partition=number)

@@ -28,7 +28,7 @@ from streamkeep_proto.v1 import metadata_pb2 as streamkeep__proto_dot_v1_dot_met
 from streamkeep_proto.v1 import records_pb2 as streamkeep__proto_dot_v1_dot_records__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1estreamkeep_proto/v1/tier.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/broker.proto\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\x1a!streamkeep_proto/v1/records.proto\"6\n\x06Sealed\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\x13\n\x06\x63rc32c\x18\x02 \x01(\x07H\x00\x88\x01\x01\x42\t\n\x07_crc32c\"_\n\nTierObject\x12+\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x1a.streamkeep.v1.RecordBatch\x12$\n\x05index\x18\x02 \x01(\x0b\x32\x15.streamkeep.v1.Sealed\"c\n\tTierIndex\x12(\n\x06\x62locks\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.TierBlock\x12,\n\x07\x61\x62orted\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.AbortedRange\"\xbc\x01\n\tTierBlock\x12\x13\n\x0b\x62\x61se_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x10\n\x08position\x18\x03 \x01(\x03\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x1c\n\x14largest_timestamp_ms\x18\x05 \x01(\x03\x12\x0e\n\x06\x63rc32c\x18\x06 \x01(\x07\x12\x17\n\x0fsection_offsets\x18\x07 \x03(\x03\x12\x19\n\x11section_positions\x18\x08 \x03(\x03\"\x9b\x02\n\x0cTierManifest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12)\n\x07objects\x18\x04 \x03(\x0b\x32\x18.streamkeep.v1.TierEntry\x12(\n\x06\x65pochs\x18\x05 \x03(\x0b\x32\x18.streamkeep.v1.TierEpoch\x12\x15\n\rcompacted_end\x18\x06 \x01(\x03\x12,\n\x08outcomes\x18\x07 \x03(\x0b\x32\x1a.streamkeep.v1.TierOutcome\x12\x16\n\x0eis_backup_only\x18\x08 \x01(\x08\x12\x13\n\x0bmarkers_end\x18\t \x01(\x03\x12\x0c\n\x04\x62\x61se\x18\n \x01(\t\"\xb6\x01\n\tTierEntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x62\x61se_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x14\n\x0c\x66rames_bytes\x18\x04 \x01(\x03\x12\x12\n\nsize_bytes\x18\x05 \x01(\x03\x12\x1c\n\x14largest_timestamp_ms\x18\x06 \x01(\x03\x12\x16\n\x0eupload_time_ms\x18\x07 \x01(\x03\x12\x12\n\narrival_ms\x18\x08 \x01(\x03\"7\n\tTierEpoch\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\" \n\nTierMarker\x12\x12\n\ncluster_id\x18\x01 \x01(\t\"+\n\x16\x44\x65scribeUploadsRequest\x12\x11\n\ttopic_ids\x18\x01 \x03(\x0c\"\xad\x01\n\x17\x44\x65scribeUploadsResponse\x12\x16\n\x0e\x62ucket_problem\x18\x01 \x01(\t\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.streamkeep.v1.PartitionUploads\x12\x15\n\rsweep_problem\x18\x03 \x01(\t\x12.\n\tfollowers\x18\x04 \x03(\x0b\x32\x1b.streamkeep.v1.FollowerTier\"^\n\x0c\x46ollowerTier\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x13\n\x0blocal_bytes\x18\x03 \x01(\x03\x12\x14\n\x0cread_problem\x18\x04 \x01(\t\"\xf0\x02\n\x10PartitionUploads\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\r\x12\x14\n\x0cstart_offset\x18\x04 \x01(\x03\x12\x1a\n\x12local_start_offset\x18\x05 \x01(\x03\x12\x1b\n\x13uploaded_end_offset\x18\x06 \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\x07 \x01(\x03\x12\x13\n\x0blocal_bytes\x18\x08 \x01(\x03\x12\x16\n\x0euploaded_bytes\x18\t \x01(\x03\x12\x15\n\rpending_bytes\x18\n \x01(\x03\x12\x12\n\noverdue_ms\x18\x0b \x01(\x03\x12\x0f\n\x07problem\x18\x0c \x01(\t\x12\x15\n\rsweep_problem\x18\r \x01(\t\x12\x14\n\x0cread_problem\x18\x0e \x01(\t\x12\x18\n\x10recovery_problem\x18\x0f \x01(\t\x12\x11\n\tis_moving\x18\x10 \x01(\x08\"C\n\x10UploadNowRequest\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.streamkeep.v1.UploadTarget\"W\n\x0cUploadTarget\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x0e\n\x06\x65rases\x18\x04 \x01(\x08\"G\n\x11UploadNowResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.RequestedUpload\"^\n\x0fRequestedUpload\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x12\n\nis_erasing\x18\x03 \x01(\x08\"\x7f\n\x14RepairUploadsRequest\x12\x11\n\trepair_id\x18\x01 \x01(\x0c\x12/\n\npartitions\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.RepairTarget\x12\x0c\n\x04\x64\x65\x65p\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"`\n\x0cRepairTarget\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12+\n\x08may_lose\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.OffsetSpan\"6\n\nOffsetSpan\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"K\n\x15RepairUploadsResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.RepairedUploads\"\xaa\x01\n\x0fRepairedUploads\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07is_done\x18\x02 \x01(\x08\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x12\n\nis_damaged\x18\x04 \x01(\x08\x12\'\n\x04gone\x18\x05 \x03(\x0b\x32\x19.streamkeep.v1.OffsetSpan\x12\x13\n\x0bis_repaired\x18\x06 \x01(\x08\x32\x9b\x02\n\x0bTierService\x12`\n\x0f\x44\x65scribeUploads\x12%.streamkeep.v1.DescribeUploadsRequest\x1a&.streamkeep.v1.DescribeUploadsResponse\x12N\n\tUploadNow\x12\x1f.streamkeep.v1.UploadNowRequest\x1a .streamkeep.v1.UploadNowResponse\x12Z\n\rRepairUploads\x12#.streamkeep.v1.RepairUploadsRequest\x1a$.streamkeep.v1.RepairUploadsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1estreamkeep_proto/v1/tier.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/broker.proto\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\x1a!streamkeep_proto/v1/records.proto\"6\n\x06Sealed\x12\x0c\n\x04\x62ody\x18\x01 \x01(\x0c\x12\x13\n\x06\x63rc32c\x18\x02 \x01(\x07H\x00\x88\x01\x01\x42\t\n\x07_crc32c\"_\n\nTierObject\x12+\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x1a.streamkeep.v1.RecordBatch\x12$\n\x05index\x18\x02 \x01(\x0b\x32\x15.streamkeep.v1.Sealed\"c\n\tTierIndex\x12(\n\x06\x62locks\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.TierBlock\x12,\n\x07\x61\x62orted\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.AbortedRange\"\xbc\x01\n\tTierBlock\x12\x13\n\x0b\x62\x61se_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x10\n\x08position\x18\x03 \x01(\x03\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x1c\n\x14largest_timestamp_ms\x18\x05 \x01(\x03\x12\x0e\n\x06\x63rc32c\x18\x06 \x01(\x07\x12\x17\n\x0fsection_offsets\x18\x07 \x03(\x03\x12\x19\n\x11section_positions\x18\x08 \x03(\x03\"\xb4\x02\n\x0cTierManifest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12)\n\x07objects\x18\x04 \x03(\x0b\x32\x18.streamkeep.v1.TierEntry\x12(\n\x06\x65pochs\x18\x05 \x03(\x0b\x32\x18.streamkeep.v1.TierEpoch\x12\x15\n\rcompacted_end\x18\x06 \x01(\x03\x12,\n\x08outcomes\x18\x07 \x03(\x0b\x32\x1a.streamkeep.v1.TierOutcome\x12\x16\n\x0eis_backup_only\x18\x08 \x01(\x08\x12\x13\n\x0bmarkers_end\x18\t \x01(\x03\x12\x0c\n\x04\x62\x61se\x18\n \x01(\t\x12\x17\n\x0fpartition_count\x18\x0b \x01(\x05\"\xb6\x01\n\tTierEntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x62\x61se_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x14\n\x0c\x66rames_bytes\x18\x04 \x01(\x03\x12\x12\n\nsize_bytes\x18\x05 \x01(\x03\x12\x1c\n\x14largest_timestamp_ms\x18\x06 \x01(\x03\x12\x16\n\x0eupload_time_ms\x18\x07 \x01(\x03\x12\x12\n\narrival_ms\x18\x08 \x01(\x03\"7\n\tTierEpoch\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\" \n\nTierMarker\x12\x12\n\ncluster_id\x18\x01 \x01(\t\"+\n\x16\x44\x65scribeUploadsRequest\x12\x11\n\ttopic_ids\x18\x01 \x03(\x0c\"\xad\x01\n\x17\x44\x65scribeUploadsResponse\x12\x16\n\x0e\x62ucket_problem\x18\x01 \x01(\t\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.streamkeep.v1.PartitionUploads\x12\x15\n\rsweep_problem\x18\x03 \x01(\t\x12.\n\tfollowers\x18\x04 \x03(\x0b\x32\x1b.streamkeep.v1.FollowerTier\"^\n\x0c\x46ollowerTier\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x13\n\x0blocal_bytes\x18\x03 \x01(\x03\x12\x14\n\x0cread_problem\x18\x04 \x01(\t\"\xf0\x02\n\x10PartitionUploads\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\r\x12\x14\n\x0cstart_offset\x18\x04 \x01(\x03\x12\x1a\n\x12local_start_offset\x18\x05 \x01(\x03\x12\x1b\n\x13uploaded_end_offset\x18\x06 \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\x07 \x01(\x03\x12\x13\n\x0blocal_bytes\x18\x08 \x01(\x03\x12\x16\n\x0euploaded_bytes\x18\t \x01(\x03\x12\x15\n\rpending_bytes\x18\n \x01(\x03\x12\x12\n\noverdue_ms\x18\x0b \x01(\x03\x12\x0f\n\x07problem\x18\x0c \x01(\t\x12\x15\n\rsweep_problem\x18\r \x01(\t\x12\x14\n\x0cread_problem\x18\x0e \x01(\t\x12\x18\n\x10recovery_problem\x18\x0f \x01(\t\x12\x11\n\tis_moving\x18\x10 \x01(\x08\"C\n\x10UploadNowRequest\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.streamkeep.v1.UploadTarget\"W\n\x0cUploadTarget\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x0e\n\x06\x65rases\x18\x04 \x01(\x08\"G\n\x11UploadNowResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.RequestedUpload\"^\n\x0fRequestedUpload\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x12\x12\n\nis_erasing\x18\x03 \x01(\x08\"\x7f\n\x14RepairUploadsRequest\x12\x11\n\trepair_id\x18\x01 \x01(\x0c\x12/\n\npartitions\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.RepairTarget\x12\x0c\n\x04\x64\x65\x65p\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"`\n\x0cRepairTarget\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12+\n\x08may_lose\x18\x03 \x03(\x0b\x32\x19.streamkeep.v1.OffsetSpan\"6\n\nOffsetSpan\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x12\n\nend_offset\x18\x02 \x01(\x03\"K\n\x15RepairUploadsResponse\x12\x32\n\npartitions\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.RepairedUploads\"\xaa\x01\n\x0fRepairedUploads\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07is_done\x18\x02 \x01(\x08\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x12\n\nis_damaged\x18\x04 \x01(\x08\x12\'\n\x04gone\x18\x05 \x03(\x0b\x32\x19.streamkeep.v1.OffsetSpan\x12\x13\n\x0bis_repaired\x18\x06 \x01(\x08\x32\x9b\x02\n\x0bTierService\x12`\n\x0f\x44\x65scribeUploads\x12%.streamkeep.v1.DescribeUploadsRequest\x1a&.streamkeep.v1.DescribeUploadsResponse\x12N\n\tUploadNow\x12\x1f.streamkeep.v1.UploadNowRequest\x1a .streamkeep.v1.UploadNowResponse\x12Z\n\rRepairUploads\x12#.streamkeep.v1.RepairUploadsRequest\x1a$.streamkeep.v1.RepairUploadsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -44,39 +44,39 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TIERBLOCK']._serialized_start=443
   _globals['_TIERBLOCK']._serialized_end=631
   _globals['_TIERMANIFEST']._serialized_start=634
-  _globals['_TIERMANIFEST']._serialized_end=917
-  _globals['_TIERENTRY']._serialized_start=920
-  _globals['_TIERENTRY']._serialized_end=1102
-  _globals['_TIEREPOCH']._serialized_start=1104
-  _globals['_TIEREPOCH']._serialized_end=1159
-  _globals['_TIERMARKER']._serialized_start=1161
-  _globals['_TIERMARKER']._serialized_end=1193
-  _globals['_DESCRIBEUPLOADSREQUEST']._serialized_start=1195
-  _globals['_DESCRIBEUPLOADSREQUEST']._serialized_end=1238
-  _globals['_DESCRIBEUPLOADSRESPONSE']._serialized_start=1241
-  _globals['_DESCRIBEUPLOADSRESPONSE']._serialized_end=1414
-  _globals['_FOLLOWERTIER']._serialized_start=1416
-  _globals['_FOLLOWERTIER']._serialized_end=1510
-  _globals['_PARTITIONUPLOADS']._serialized_start=1513
-  _globals['_PARTITIONUPLOADS']._serialized_end=1881
-  _globals['_UPLOADNOWREQUEST']._serialized_start=1883
-  _globals['_UPLOADNOWREQUEST']._serialized_end=1950
-  _globals['_UPLOADTARGET']._serialized_start=1952
-  _globals['_UPLOADTARGET']._serialized_end=2039
-  _globals['_UPLOADNOWRESPONSE']._serialized_start=2041
-  _globals['_UPLOADNOWRESPONSE']._serialized_end=2112
-  _globals['_REQUESTEDUPLOAD']._serialized_start=2114
-  _globals['_REQUESTEDUPLOAD']._serialized_end=2208
-  _globals['_REPAIRUPLOADSREQUEST']._serialized_start=2210
-  _globals['_REPAIRUPLOADSREQUEST']._serialized_end=2337
-  _globals['_REPAIRTARGET']._serialized_start=2339
-  _globals['_REPAIRTARGET']._serialized_end=2435
-  _globals['_OFFSETSPAN']._serialized_start=2437
-  _globals['_OFFSETSPAN']._serialized_end=2491
-  _globals['_REPAIRUPLOADSRESPONSE']._serialized_start=2493
-  _globals['_REPAIRUPLOADSRESPONSE']._serialized_end=2568
-  _globals['_REPAIREDUPLOADS']._serialized_start=2571
-  _globals['_REPAIREDUPLOADS']._serialized_end=2741
-  _globals['_TIERSERVICE']._serialized_start=2744
-  _globals['_TIERSERVICE']._serialized_end=3027
+  _globals['_TIERMANIFEST']._serialized_end=942
+  _globals['_TIERENTRY']._serialized_start=945
+  _globals['_TIERENTRY']._serialized_end=1127
+  _globals['_TIEREPOCH']._serialized_start=1129
+  _globals['_TIEREPOCH']._serialized_end=1184
+  _globals['_TIERMARKER']._serialized_start=1186
+  _globals['_TIERMARKER']._serialized_end=1218
+  _globals['_DESCRIBEUPLOADSREQUEST']._serialized_start=1220
+  _globals['_DESCRIBEUPLOADSREQUEST']._serialized_end=1263
+  _globals['_DESCRIBEUPLOADSRESPONSE']._serialized_start=1266
+  _globals['_DESCRIBEUPLOADSRESPONSE']._serialized_end=1439
+  _globals['_FOLLOWERTIER']._serialized_start=1441
+  _globals['_FOLLOWERTIER']._serialized_end=1535
+  _globals['_PARTITIONUPLOADS']._serialized_start=1538
+  _globals['_PARTITIONUPLOADS']._serialized_end=1906
+  _globals['_UPLOADNOWREQUEST']._serialized_start=1908
+  _globals['_UPLOADNOWREQUEST']._serialized_end=1975
+  _globals['_UPLOADTARGET']._serialized_start=1977
+  _globals['_UPLOADTARGET']._serialized_end=2064
+  _globals['_UPLOADNOWRESPONSE']._serialized_start=2066
+  _globals['_UPLOADNOWRESPONSE']._serialized_end=2137
+  _globals['_REQUESTEDUPLOAD']._serialized_start=2139
+  _globals['_REQUESTEDUPLOAD']._serialized_end=2233
+  _globals['_REPAIRUPLOADSREQUEST']._serialized_start=2235
+  _globals['_REPAIRUPLOADSREQUEST']._serialized_end=2362
+  _globals['_REPAIRTARGET']._serialized_start=2364
+  _globals['_REPAIRTARGET']._serialized_end=2460
+  _globals['_OFFSETSPAN']._serialized_start=2462
+  _globals['_OFFSETSPAN']._serialized_end=2516
+  _globals['_REPAIRUPLOADSRESPONSE']._serialized_start=2518
+  _globals['_REPAIRUPLOADSRESPONSE']._serialized_end=2593
+  _globals['_REPAIREDUPLOADS']._serialized_start=2596
+  _globals['_REPAIREDUPLOADS']._serialized_end=2766
+  _globals['_TIERSERVICE']._serialized_start=2769
+  _globals['_TIERSERVICE']._serialized_end=3052
 # @@protoc_insertion_point(module_scope)

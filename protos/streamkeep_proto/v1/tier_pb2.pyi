@@ -191,6 +191,7 @@ class TierManifest(_message.Message):
     IS_BACKUP_ONLY_FIELD_NUMBER: _builtins.int
     MARKERS_END_FIELD_NUMBER: _builtins.int
     BASE_FIELD_NUMBER: _builtins.int
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The manifest's own name in the partition's folder."""
     start_offset: _builtins.int
@@ -207,6 +208,8 @@ class TierManifest(_message.Message):
     """An earlier manifest in the same folder that lists the objects before `objects`, and may have a base itself; empty =
     none.
     """
+    partition_count: _builtins.int
+    """How many partitions the topic had at the upload; 0 = unknown, as in an upload by an earlier release."""
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierEntry]:
         """In offset order and without gaps. With `base`, only the last ones."""
@@ -232,10 +235,11 @@ class TierManifest(_message.Message):
         is_backup_only: _builtins.bool = ...,
         markers_end: _builtins.int = ...,
         base: _builtins.str = ...,
+        partition_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "markers_end", b"markers_end", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "start_offset", b"start_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "compacted_end", b"compacted_end", "end_offset", b"end_offset", "epochs", b"epochs", "is_backup_only", b"is_backup_only", "markers_end", b"markers_end", "name", b"name", "objects", b"objects", "outcomes", b"outcomes", "partition_count", b"partition_count", "start_offset", b"start_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

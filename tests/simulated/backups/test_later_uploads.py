@@ -54,6 +54,17 @@ async def test_later_records_and_topics_come_back_but_not_those_that_were_delete
 
 
 @with_a_bucket
+async def test_a_later_topic_keeps_its_partitions_although_the_last_ones_are_empty(world):
+    await backed_up(world, "t")
+    await world.create_topic("new", 4)
+    async with Producer(world.east.client) as producer:
+        await producer.send("new", b"late", partition=1)
+    await world.sleep(5)
+    assert not topics_of(await world.restore(), "partitions-unknown")
+    assert await world.west.values("new") == [[], [b"late"], [], []]
+
+
+@with_a_bucket
 async def test_a_name_a_time_and_a_copy_stay_exact(world):
     name, vault = await backed_up(world, "t"), new_vault(world)
     await copy_backup(world.archive(), vault)
