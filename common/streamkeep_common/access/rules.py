@@ -10,7 +10,7 @@ from typing import Any
 
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS
-from streamkeep_common.errors import to_proto
+from streamkeep_common.errors import UnavailableError, to_proto
 from streamkeep_common.seams import RpcError, Status, StreamMethod, UnaryMethod
 
 MAX_ITEMS = 10_000
@@ -51,7 +51,8 @@ Rules = Mapping[Method, Rule]
 def require(refusal: Refusal) -> None:
     """Fail the whole call if `refusal` holds an authorization error, and do nothing if it is None."""
     if refusal is not None:
-        raise RpcError(Status.PERMISSION_DENIED, refusal.message)
+        status = Status.UNAVAILABLE if isinstance(refusal, UnavailableError) else Status.PERMISSION_DENIED
+        raise RpcError(status, refusal.message)
 
 
 def whole_call(check: Callable[[Caller, Any], Refusal]) -> Guard:
