@@ -178,7 +178,7 @@ def test_a_reader_near_a_loss_gets_a_command_that_works_as_printed(cluster, tmp_
         admin.alter_group_offsets(name, {("orders", 0): 2}).values_or_raise()
     exit_code, notices = health(cluster, part="notices")
     summary, command, _ = notices["retention", name].split("`")
-    assert exit_code == 0
+    assert exit_code == 10 and health(cluster, "--no-strict")[0] == 0
     with running_console(cluster.bootstrap) as running:
         visitor = Visitor.by_link(running.console.link.url)
         for path in ("/", "/topics/orders/groups", f"/group?name={quote(name)}"):
