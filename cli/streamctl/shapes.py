@@ -713,6 +713,7 @@ SHAPES: Mapping[str, Shape] = {
         "problems": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
         "notices": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
         "warnings": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
+        "unchecked": [{"kind": "text", "name": "text", "problem": "text", "code": "text"}],
         "last_backup_ms": "number?",
     },
     "cluster features": {
