@@ -28,7 +28,7 @@ class Tally:
         clicks = self.app.stream(self.name, key=str, value=str)
         (clicks.key_by(str) if is_rekeyed else clicks).count(name="n").to(f"{self.name}.out")
         self.click()
-        self.call(lambda client: create_backup(client, topics=[self.name, f"{self.name}.*"]))
+        self.backup = self.call(lambda client: create_backup(client, topics=[self.name, f"{self.name}.*"]))
         self.click()
 
     def call(self, work):
@@ -51,7 +51,7 @@ class Tally:
 
         async def work(client):
             async with Archive(open_bucket(url)) as archive:
-                return await restore_backup(client, archive, topics=topics)
+                return await restore_backup(client, archive, topics=topics, name=self.backup.name)
 
         return {each.code for each in self.call(work).details if each.group == self.name}
 

@@ -212,6 +212,7 @@ def test_a_topic_that_an_acl_hides_is_not_taken_for_deleted(caplog):
         cluster.create_topic("lines", partitions=1)
         admin.create_user("app", "a long password")
         admin.add_acls([Acl("User:app", "all", kind, "*") for kind in ("topic", "group", "transactional-id")])
+        admin.add_acls([Acl("User:app", "all", "topic", "__connect", prefix=True)])  # A star leaves it out.
         app.run(cluster.bootstrap, until="end", **login)
         on_loop(as_user, list_connectors)
         assert "no access" not in caplog.text
