@@ -32,7 +32,7 @@ LARGE = b"x" * 100_000
 
 class Days(World):
     async def fill(self, count=6, name="t", **settings):
-        settings = {"segment_bytes": "4096", "tier_upload_ms": "3s"} | settings
+        settings = {"segment_bytes": "4096", "tier": "off", "tier_upload_ms": "3s"} | settings
         await self.admin.create_topic(name, partitions=1, settings=settings)
         async with self.producer() as producer:
             for _ in range(count):

@@ -215,6 +215,7 @@ def test_a_commit_does_not_cover_the_offsets_that_an_unclean_election_uses_again
 
     async def scene(world):
         settings = {"segment_bytes": 4096, "min_insync_replicas": 1, "unclean_leader_election": "on"}
+        settings["tier"] = "off"  # The new leader would otherwise continue after the uploaded records.
         await world.commit(0, "other", ((await world.admin.create_topic("other", partitions=1)).name, 0))
         await world.admin.create_topic("t", partitions=1, replication_factor=2, settings=settings)
         await world.append(2)

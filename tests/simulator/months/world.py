@@ -60,7 +60,7 @@ class MonthsWorld:
         await channel.close()
         raise_if_error(enabled.error)
         explicit = {"retention_ms": str(EXPLICIT_MS)} | self.rng.choice(({}, TIERED))
-        await self.admin.create_topic(ORDERS, partitions=2)
+        await self.admin.create_topic(ORDERS, partitions=2, settings={"tier": "off"})
         for topic, settings in ((ARCHIVE, TIERED), (AUDIT, explicit), (TABLE, {"cleanup_policy": "compact"})):
             await self.admin.create_topic(topic, partitions=1, settings=settings)
 
