@@ -45,7 +45,7 @@ def data(cluster, command, *arguments):
 
 
 def missed(cluster):
-    notices = data(cluster, "cluster health")["notices"]
+    notices = data(cluster, "cluster health", "--no-strict")["notices"]
     return [each["problem"] for each in notices if each["code"] == "tick-missed"]
 
 
