@@ -40,6 +40,7 @@ class UploadedTier(Protocol):
 
     log: PartitionLog
     remote: RemoteLog
+    partition_count: int
 
     @property
     def pointer(self) -> TierRecord: ...
