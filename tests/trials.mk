@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite celery-differential periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-defaults streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup erasure growth upgrade registry-differential schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
+	mirror disaster tier backup erasure growth upgrade registry-differential schema-resolution schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -188,8 +188,12 @@ connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/
 kafka-differential: setup ## One client script against Kafka and Streamkeep, with the responses compared
 	$(BIN)/python -m tests.ecosystem.differential
 
-schema-histories: setup ## Random schemas and their successors beside Apache Avro's library and protobuf (EXAMPLES, SEED)
+schema-resolution: setup ## Random schemas and their successors beside Apache Avro's library and protobuf (EXAMPLES, SEED)
 	EXAMPLES=$(or $(EXAMPLES),2000) SEED=$(or $(SEED),0) $(BIN)/pytest -q --timeout=0 tests/property/test_schema_histories.py
+
+schema-histories: setup ## While schemas and tables change, a Parquet folder and a SQL copy equal their source; needs micromamba (FROM, SEEDS)
+	tests/connectors/servers.sh postgresql
+	$(BIN)/python -m tests.trials.schema_histories $(or $(FROM),0) $(or $(SEEDS),200)
 
 registry-differential: setup ## The schema registry beside Apicurio, schema import, and Confluent's serializers (SEEDS, FROM)
 	$(BIN)/python -m tests.ecosystem.registry --seeds $(or $(SEEDS),120) --from $(or $(FROM),0)

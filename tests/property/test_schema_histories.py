@@ -1,6 +1,6 @@
 """A decoded value keeps its branch, and old records resolve as in Apache Avro's library and in protobuf.
 
-EXAMPLES and SEED select other examples, as in `make trial NAME=schema-histories`.
+EXAMPLES and SEED select other examples, as in `make trial NAME=schema-resolution`.
 """
 
 import copy
