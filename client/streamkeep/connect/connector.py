@@ -32,6 +32,8 @@ class Connector:
     file. `streamctl connect run` derives the connector's name from their values. If empty, all settings
     except secrets are used.
     """
+    retired_settings: ClassVar[Sequence[str]] = ()
+    """The names of settings that no longer exist. They are ignored, so that stored definitions still run."""
 
     async def open(self) -> None:
         """Acquire connections before reading or writing. By the time a source is opened, any earlier task

@@ -45,6 +45,8 @@ class Factory:
         self.kind = load_connector(definition.connector, policy)
         _check_methods(self.kind)
         self.settings = settings_of(self.kind)
+        retired = self.kind.retired_settings
+        self._config = {name: each for name, each in definition.config.items() if name not in retired}
         self.is_sink = issubclass(self.kind, BaseSink)
         self.transforms = load_transforms(definition, policy)
         self._check_config()
@@ -58,7 +60,7 @@ class Factory:
         """Raise Refused if the definition has a secret written out in it, which storing the definition in the
         control topic would disclose.
         """
-        for name, value in self.definition.config.items():
+        for name, value in self._config.items():
             is_literal = any(map(_may_be_literal_secret, strings_in(value)))
             if has_literal_password(value) or (is_literal and self.settings[name].is_secret):
                 raise Refused(
@@ -73,7 +75,7 @@ class Factory:
     def create(self, context: Context) -> Any:
         """Return a new, unopened instance of the connector. References to secrets are resolved on every call,
         so that a retry picks up a rotated secret."""
-        given = self.definition.config
+        given = self._config
         resolved = self.secrets.resolve(given)
         for name, value in resolved.items():
             for text in strings_in(value):
@@ -100,7 +102,7 @@ class Factory:
                 _logger.warning("%s: closing failed: %r", context.name, error)
 
     def _check_config(self) -> None:
-        config = self.definition.config
+        config = self._config
         for name in sorted(config.keys() & settings_of(Definition).keys() - self.settings.keys()):
             if name.removesuffix("s") not in self.settings:
                 raise Refused(f"setting '{name}' belongs at the top of the file, before [config]")

@@ -7,7 +7,6 @@ import datetime
 import math
 from collections.abc import Callable, Sequence
 from decimal import Decimal
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -16,6 +15,7 @@ import sqlalchemy as sa
 from streamkeep.connect import Rejected
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
 from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.datatypes.ticks import DAY_NS, interval_of
 from streamkeep.datatypes.times import format_of, read_date, read_instant, read_time_of_day
 
 
@@ -175,6 +175,17 @@ def parsed(python_type: type, value: bytes) -> object:
     return msgspec.convert(text_of(value), python_type, strict=False)
 
 
+def decimal_of(value: bytes) -> Decimal:
+    """Read a number, or an ISO 8601 duration as its seconds."""
+    text = text_of(value)
+    if not text.startswith(("P", "-P")) or (parts := interval_of(text)) is None:
+        return msgspec.convert(text, Decimal)
+    months, days, nanoseconds = parts
+    if months:
+        raise ValueError("a duration with months or years is no fixed number of seconds; use a text column")
+    return Decimal(days * DAY_NS + nanoseconds) / 10**9
+
+
 def boolean_of(value: bytes) -> object:
     return parsed(bool, value)
 
@@ -199,7 +210,7 @@ def _converter(column_type: object, time_format: str | None) -> Converter:
         (sa.Boolean, boolean_of),
         (sa.Integer, integer_of),
         (sa.Float, float_of),
-        (sa.Numeric, partial(parsed, Decimal)),
+        (sa.Numeric, decimal_of),
         (sa.DateTime, lambda value: read_instant(text_of(value), time_format).replace(tzinfo=zone)),
         (sa.Date, lambda value: read_date(text_of(value), time_format)),
         (sa.Time, lambda value: read_time_of_day(text_of(value)).replace(tzinfo=zone)),

@@ -17,7 +17,8 @@ from streamkeep.datatypes.field_changes import FieldChanges
 def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) -> Entry:
     """Unwrap a union's record, find columns by fields' aliases, and drop defaults that have no column.
 
-    A sink that `adds_columns` gives the table the newest version's columns instead.
+    A sink that `adds_columns` keeps the defaults, and gives them columns. A renamed field keeps its column
+    even then, because a second one would lack the earlier rows' values.
     """
     if not isinstance(record, DecodedRecord):
         return entry
@@ -28,11 +29,11 @@ def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) ->
         changes = FieldChanges(added=changes.added)
     if fields is not None:
         fields = _unwrapped(table, fields, changes.wrapper, adds_columns=adds_columns)
-        for name in [] if adds_columns else [each for each in fields if not table.column_of(each)]:
+        for name in [each for each in fields if not table.column_of(each)]:
             free = (each for each in changes.aliases.get(name, ()) if _is_free(table, each, fields))
             if alias := next(free, None):
                 fields[alias] = fields.pop(name)
-            elif name in changes.added:
+            elif name in changes.added and not adds_columns:
                 del fields[name]
     return Entry(entry.position, key, fields)
 

@@ -46,6 +46,7 @@ _NO_DEFAULT_WARNING = 1364
 _MAX_KEY_CHARACTERS = 768
 """An InnoDB index takes 3,072 bytes, and utf8mb4 needs four for each character."""
 _NUMBER_CHARACTERS = 2
+_DECIMAL_CHARACTERS = 8
 
 
 class _Session(NamedTuple):
@@ -102,7 +103,9 @@ class MysqlDialect(Dialect):
         text_keys = [
             each for each in columns if each.name in key and isinstance(each.type, sa.Text | sa.JSON)
         ]
-        room = _MAX_KEY_CHARACTERS - _NUMBER_CHARACTERS * (len(key) - len(text_keys))
+        decimals = sum(each.name in key and type(each.type) is sa.Numeric for each in columns)
+        others = len(key) - len(text_keys) - decimals
+        room = _MAX_KEY_CHARACTERS - _DECIMAL_CHARACTERS * decimals - _NUMBER_CHARACTERS * others
         for column in text_keys:
             column.type = sa.String(room // len(text_keys), collation=self._exact_collation)
         for column in columns:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from streamkeep.connect.connectors.sql.dialect import binary_of, float_of
+from streamkeep.connect.connectors.sql.dialect import binary_of, decimal_of, float_of
 from streamkeep.connect.connectors.sql.rounding import (
     Rounds,
     exceeds_double,
@@ -155,7 +155,7 @@ def _finite_float(value: bytes) -> float:
 
 
 def _decimal(value: bytes) -> Decimal:
-    number = msgspec.convert(text_of(value), Decimal)
+    number = decimal_of(value)
     if not number.is_finite() or abs(number.adjusted()) > _MAX_EXPONENT:
         raise ValueError("the number is outside the range of a decimal column")
     return number

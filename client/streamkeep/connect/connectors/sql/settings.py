@@ -39,12 +39,7 @@ class Settings(RegistrySettings):
     and refuses others.
     """
     auto_create: bool = False
-    """Create missing tables and add missing columns."""
-    types: Literal["basic", "full"] = "basic"
-    """PostgreSQL: with `basic`, `auto_create` makes a text column for every string. With `full`, a new column
-    has the type that the records' writer published, or else an inferred one, such as `timestamptz` or `uuid`.
-    `schema_registry` implies `full`, in SQLite too. So do the rows of Streams' `to_rows`, in PostgreSQL.
-    """
+    """Create missing tables and add missing columns, with the types that the records publish or show."""
     ignore_unknown_fields: bool = False
     """Drop fields that have no column, instead of rejecting the record."""
     offsets_table: str = "streamkeep_offsets"

@@ -31,6 +31,7 @@ class Sql(Settings, TransactionalSink):
     """Writes JSON records as rows to PostgreSQL, MySQL, MariaDB, SQLite or another database, exactly once."""
 
     identity_settings = ("table", "schema")
+    retired_settings = ("types",)
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -15,15 +15,16 @@ from streamkeep.connect.connectors.sql.dialect import (
     Dialect,
     binary_of,
     boolean_of,
+    decimal_of,
     float_of,
     integer_of,
-    parsed,
 )
 from streamkeep.connect.connectors.sql.rounding import exceeds_double, exceeds_sqlite_numeric
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Table, text_of
 from streamkeep.datatypes.times import format_of, iso_text, read_date, read_time, read_time_of_day
 
 _COLUMNS = sa.text("select name, upper(type) from pragma_table_xinfo(:name, :schema)")
+_EXACT_DECIMAL = "DECIMAL_EXACT"
 _NUMBER = re.compile(r"\s*[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,17}")
 _NATIVE_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:[0-5]\d(\.\d+)?)?(Z|[-+]\d\d:\d\d)?", re.ASCII)
@@ -34,6 +35,15 @@ _NATIVE_NUMBER = re.compile(r"(?!(19|20)\d{6}$)-?\d{1,10}(\.\d+)?", re.ASCII)
 
 Dates such as 20240325 do not match.
 """
+
+
+class ExactDecimal(sa.types.UserDefinedType[Decimal]):
+    """A numeric column for which the sink rejects the values that SQLite would round."""
+
+    cache_ok = True
+
+    def get_col_spec(self, **_options: object) -> str:
+        return _EXACT_DECIMAL
 
 
 class SqliteDialect(Dialect):
@@ -70,6 +80,7 @@ def _converter_of(declared: str, time_format: str | None) -> Converter:
         r"BLOB|BYTEA|BINARY": binary_of,
         r"REAL|FLOA|DOUB": float_of,
         r"^BOOL": boolean_of,
+        rf"^{_EXACT_DECIMAL}$": _exact_decimal,
         r"^(NUM|DEC)|MONEY|CURRENCY|SERIAL|LONG": _decimal,
         r"TIMESTAMP|DATETIME": partial(_timestamp, time_format),
         r"^DATE$": lambda value: read_date(text_of(value), time_format).isoformat(),
@@ -79,8 +90,17 @@ def _converter_of(declared: str, time_format: str | None) -> Converter:
 
 
 def _decimal(value: bytes) -> str:
-    parsed(Decimal, value)
-    return text_of(value)
+    return str(decimal_of(value))
+
+
+def _exact_decimal(value: bytes) -> str:
+    number = decimal_of(value)
+    if not number.is_finite() or exceeds_sqlite_numeric(str(number).encode()):
+        raise ValueError(
+            f"SQLite cannot store {text_of(value)[:100]} as a number, of which it keeps 15 digits; declare "
+            "the column as NUMERIC to round such values, or as TEXT to keep them"
+        )
+    return str(number)
 
 
 def _timestamp(time_format: str | None, value: bytes) -> str:

@@ -5,15 +5,12 @@ from __future__ import annotations
 import json
 import logging
 import os
-import sys
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import sqlalchemy as sa
-from sqlalchemy.dialects.postgresql import JSONB
 
 from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.sql.dialect import Dialect
@@ -31,13 +28,13 @@ from streamkeep.connect.connectors.sql.fitting import (
 )
 from streamkeep.connect.connectors.sql.keys import in_quotes, other_row_key, wider_key
 from streamkeep.connect.connectors.sql.mysql import MysqlDialect
+from streamkeep.connect.connectors.sql.new_columns import new_columns
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
 from streamkeep.connect.connectors.sql.rows import (
     NULL,
     Entry,
-    Fields,
     Run,
     Table,
     binary_key_hint,
@@ -52,9 +49,6 @@ from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
 from streamkeep.connect.errors import rewrite_advice
 from streamkeep.connect.records import are_rows
-from streamkeep.datatypes.batches import full_types
-from streamkeep.datatypes.declarations import ANY, JSON, ColumnType, hinted_types, published_types
-from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
 
@@ -64,29 +58,6 @@ _DIALECTS: dict[str, type[Dialect]] = {
     **dict.fromkeys(MYSQL_NAMES, MysqlDialect),
 }
 _PRIVILEGES = {"upsert": ("SELECT", "INSERT", "UPDATE", "DELETE"), "insert": ("SELECT", "INSERT")}
-MAX_NAME_BYTES = 63
-"""The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
-MAX_COLUMNS = 1000
-_POSTGRESQL_SYSTEM_COLUMNS = ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
-_FULL_TYPES: dict[str, sa.types.TypeEngine[Any]] = {
-    "decimal": sa.Numeric(),
-    "date": sa.Date(),
-    "time": sa.Time(),
-    "timestamp": sa.DateTime(timezone=True),
-    "local_timestamp": sa.DateTime(),
-    "duration": sa.Interval(),
-    "interval": sa.Interval(),
-    "uuid": sa.Uuid(),
-    "binary": sa.LargeBinary(),
-    **dict.fromkeys(("double", "float"), sa.Numeric()),
-}
-"""PostgreSQL's types for what JSON writes as strings. Times with nanoseconds stay text, which keeps them."""
-_SQLITE_TYPES: dict[str, sa.types.TypeEngine[Any]] = {
-    **{kind: _FULL_TYPES[kind] for kind in ("decimal", "date", "timestamp", "local_timestamp", "binary")},
-    **dict.fromkeys(("double", "float"), sa.Double()),
-}
-
-NewTypes = Mapping[str, sa.types.TypeEngine[Any]]
 
 
 class Writer:
@@ -386,28 +357,6 @@ class Writer:
                         table.name,
                     )
 
-    def _new_types(
-        self, name: str, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
-    ) -> NewTypes:
-        """Return the types for new columns that their JSON values alone do not give."""
-        fields = {field for entry in entries for field in entry.fields or ()}
-        database, has_schemas = self._engine.name, self._settings.schema_registry is not None
-        is_wanted = (has_schemas or are_rows(records)) and database in ("postgresql", "sqlite")
-        is_wanted |= database == "postgresql" and self._settings.types == "full"
-        if table and all(map(table.column_of, fields)):
-            return {}
-        own = [records[entry.position] for entry in entries]
-        hinted = _hinted_decimals(database, entries, own)
-        if not is_wanted:
-            return hinted
-        types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
-        _warn_of_guesses(table, entries, own)
-        chosen = {field: _full_type(each, database) for field, each in types.items()}
-        if are_rows(records):
-            key = self._key(name, table.key if table else ())
-            chosen |= dict.fromkeys(_amounts(types, entries).difference(key), sa.Numeric())
-        return {**hinted, **{field: each for field, each in chosen.items() if each is not None}}
-
     def _extend(
         self,
         connection: sa.Connection,
@@ -416,26 +365,24 @@ class Writer:
         entries: Sequence[Entry],
         records: Sequence[Record],
     ) -> bool:
-        settings, types = self._settings, self._new_types(name, table, entries, records)
-        dialect = self._dialect(connection)
-        if table is not None:
-            columns = _new_columns(connection, table, (entry.fields or {} for entry in entries), types)
-            if columns:
-                dialect.adapt_new_columns(name, columns, ())
-            with without_timeout(connection):
-                return _add_columns(connection, settings.schema, table, columns)
-        key = self._key(name, ())
+        """Create the table or add columns to it, if the records need that. Return whether they did."""
+        settings, dialect = self._settings, self._dialect(connection)
+        key = () if table else self._key(name, ())
         rows = [
-            key_fields(entry.key, key, settings) | entry.fields
-            for entry in entries
-            if entry.fields is not None
+            (key_fields(record_key, key, settings) | fields if key else fields, records[position])
+            for position, record_key, fields in entries
+            if fields is not None
         ]
-        if rows:
-            columns = _new_columns(connection, Table(name, {}, ()), rows, types)
-            dialect.adapt_new_columns(name, columns, key)
-            with without_timeout(connection):
+        columns = new_columns(self._engine.name, table or Table(name, {}, ()), rows, key)
+        if not (columns if table else rows):
+            return False
+        dialect.adapt_new_columns(name, columns, key)
+        with without_timeout(connection):
+            if table:
+                _add_columns(connection, settings.schema, table, columns)
+            else:
                 dialect.create(_new_table(settings.schema, name, key, columns))
-        return bool(rows)
+        return True
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
         if self._settings.mode == "insert":
@@ -487,56 +434,6 @@ class Writer:
         return True
 
 
-def _full_type(column_type: ColumnType, database: str) -> sa.types.TypeEngine[Any] | None:
-    if database == "postgresql":
-        return _FULL_TYPES.get(column_type.kind)
-    if column_type.kind == "decimal" and (column_type.size or (0,))[0] > sys.float_info.dig:
-        return sa.Text()  # SQLite stores a NUMERIC as a double.
-    return _SQLITE_TYPES.get(column_type.kind)
-
-
-def _amounts(types: Mapping[str, ColumnType], entries: Sequence[Entry]) -> set[str]:
-    """Return the fields of Streams' rows that need a column for decimals, in which they sort as numbers.
-
-    A total of no values is the integer 0, whatever its later values are, so zeros alone show no type.
-    """
-    values = [each for entry in entries for each in (entry.fields or {}).items() if each[1] != NULL]
-    only_zeros = {field for field, _ in values} - {field for field, value in values if value != b"0"}
-    return only_zeros | {field for field, each in types.items() if each.kind == "decimal"}
-
-
-def _hinted_decimals(database: str, entries: Sequence[Entry], records: Sequence[Record]) -> NewTypes:
-    """Return the fields whose strings are all decimals, by the hints of Streams' `to`."""
-    if database != "postgresql":  # No other database has a type that keeps any number of digits.
-        return {}
-    decimals, others = set[str](), set[str]()
-    for entry, record in zip(entries, records, strict=True):
-        hints = hinted_types(record.headers)
-        for field, value in (entry.fields or {}).items():
-            if field in hints and hints[field].kind == "decimal":
-                decimals.add(field)
-            elif value != NULL and value[0] not in b"-0123456789":
-                others.add(field)
-    return dict.fromkeys(decimals - others, sa.Numeric())
-
-
-def _warn_of_guesses(table: Table | None, entries: Sequence[Entry], records: Sequence[Record]) -> None:
-    """Warn of new columns that take their type from scalars, although their fields may hold any value."""
-    guessed = {
-        name
-        for entry, record in zip(entries, records, strict=True)
-        if entry.fields and (published := published_types(record.headers))
-        for name, column_type in published.members.items()
-        if column_type in (ANY, JSON) and not entry.fields.get(name, NULL).startswith((NULL, b"[", b"{"))
-    }
-    for name in sorted(each for each in guessed if not (table and table.column_of(each))):
-        log.warning(
-            "the field %r can hold values of several types, but its new column gets the type of the first "
-            "ones; change the column to JSON to keep every value as it is",
-            name,
-        )
-
-
 def _require(statements: Sequence[str]) -> None:
     if statements:
         lead = "the database is not set up for the sink; have an administrator run:"
@@ -551,48 +448,10 @@ def _new_table(schema: str | None, name: str, key: Sequence[str], columns: list[
 
 def _add_columns(
     connection: sa.Connection, schema: str | None, table: Table, columns: list[sa.Column[Any]]
-) -> bool:
-    """Add the columns to the table. Return whether there were any."""
+) -> None:
     additions = sa.Table(table.name, sa.MetaData(schema), *columns)
     target = connection.dialect.identifier_preparer.format_table(additions)
     for column in additions.columns:
         connection.exec_driver_sql(
             f"ALTER TABLE {target} ADD {sa.schema.CreateColumn(column).compile(connection)}"
         )
-    return len(additions.columns) > 0
-
-
-def _new_columns(
-    connection: sa.Connection, table: Table, rows: Iterable[Fields], types: NewTypes
-) -> list[sa.Column[Any]]:
-    """Return column definitions for the fields in `rows` that the table lacks. A field that is always null
-    gets no column, because its type cannot be inferred yet."""
-    samples: dict[str, list[bytes]] = defaultdict(list)
-    spellings: dict[str, str] = {}
-    for fields in rows:
-        for name, value in fields.items():
-            if value != NULL and table.column_of(name) is None:
-                samples[spellings.setdefault(name.lower(), name)].append(value)
-    if samples and len(table.columns) + len(samples) > MAX_COLUMNS:
-        raise Rejected(f"the table {table.name} would have more than {MAX_COLUMNS} columns")
-    reserved = _POSTGRESQL_SYSTEM_COLUMNS if connection.dialect.name == "postgresql" else ()
-    for name in samples:
-        if name in reserved or not name.isprintable() or not 0 < len(name.encode()) <= MAX_NAME_BYTES:
-            raise Rejected(f"the field {name[:100]!r} cannot be the name of a column")
-    return [
-        sa.Column(name, types.get(name) or _type_of(values), autoincrement=False, quote=True)
-        for name, values in samples.items()
-    ]
-
-
-def _type_of(values: Sequence[bytes]) -> sa.types.TypeEngine[Any]:
-    starts = {value[0] for value in values}
-    if starts <= set(b"tf"):
-        return sa.Boolean()
-    if starts <= set(b"[{"):
-        return sa.JSON().with_variant(JSONB(), "postgresql")
-    if not starts <= set(b"-0123456789"):
-        return sa.Text()
-    if all(value.lstrip(b"-").isdigit() for value in values):
-        return sa.BigInteger()
-    return sa.Double().with_variant(sa.Numeric(), "postgresql")

@@ -1,0 +1,193 @@
+"""Chooses the types of the columns that `auto_create` makes. No I/O.
+
+A field has the type that its records publish, whatever their values are, so that one odd record is rejected
+instead of deciding a column's type for good. Only the types of other fields are inferred.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any, TypeAlias
+
+import msgspec
+import sqlalchemy as sa
+from sqlalchemy.dialects import mysql, postgresql
+
+from streamkeep.connect import Record, Rejected
+from streamkeep.connect.connectors.sql.engine import MYSQL_NAMES
+from streamkeep.connect.connectors.sql.rows import NULL, Fields, Table
+from streamkeep.connect.connectors.sql.sqlite import ExactDecimal
+from streamkeep.datatypes.declarations import ANY, JSON, TEXT, ColumnType, hinted_types, published_types
+from streamkeep.datatypes.inference import Shape
+from streamkeep.datatypes.row_keys import key_columns
+
+log = logging.getLogger(__name__)
+
+SqlType: TypeAlias = sa.types.TypeEngine[Any]
+
+MAX_NAME_BYTES = 63
+"""The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
+MAX_COLUMNS = 1000
+
+_POSTGRESQL_SYSTEM_COLUMNS = ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
+_MYSQL_WIDEST_DECIMAL = (65, 30)
+_SECONDS = sa.Numeric(20, 6)
+"""Holds durations in a database that has no type for them."""
+_PORTABLE: Mapping[str, SqlType] = {
+    "text": sa.Text(),
+    "integer": sa.BigInteger(),
+    "boolean": sa.Boolean(),
+    **dict.fromkeys(("double", "float"), sa.Double()),
+    **dict.fromkeys(("json", "list", "struct", "map"), sa.JSON()),
+    "date": sa.Date(),
+    "time": sa.Time(),
+    "timestamp": sa.DateTime(timezone=True),
+    "local_timestamp": sa.DateTime(),
+    **dict.fromkeys(("duration", "interval"), _SECONDS),
+    "uuid": sa.Text(),
+    "binary": sa.LargeBinary(),
+}
+_POSTGRESQL: Mapping[str, SqlType] = {
+    **_PORTABLE,
+    # JSON Schema's numbers are published as doubles, and may have more digits than one holds.
+    **dict.fromkeys(("decimal", "double", "float"), sa.Numeric()),
+    **dict.fromkeys(("json", "list", "struct", "map"), postgresql.JSONB()),
+    **dict.fromkeys(("duration", "interval"), sa.Interval()),
+    "uuid": sa.Uuid(),
+}
+_MYSQL: Mapping[str, SqlType] = {
+    **_PORTABLE,
+    "time": mysql.TIME(fsp=6),
+    **dict.fromkeys(("timestamp", "local_timestamp"), mysql.DATETIME(fsp=6)),
+    "binary": mysql.LONGBLOB(),
+}
+_SQLITE: Mapping[str, SqlType] = {**_PORTABLE, "decimal": ExactDecimal()}
+_TYPES = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE, **dict.fromkeys(MYSQL_NAMES, _MYSQL)}
+
+_decode = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+@dataclass
+class _Field:
+    """What a batch shows of a field that has no column."""
+
+    values: list[bytes] = field(default_factory=list)
+    """Without the nulls."""
+    published: set[ColumnType] = field(default_factory=set)
+    hinted_decimals: int = 0
+    """How many of the values are strings that Streams' `to` has marked as decimals."""
+    is_in_rows: bool = False
+    """Whether it is a field of Streams' rows."""
+
+    def add(self, name: str, value: bytes, record: Record, published: Mapping[str, ColumnType]) -> None:
+        if name in published:
+            self.published.add(published[name])
+        if value != NULL:
+            self.values.append(value)
+            self.is_in_rows = self.is_in_rows or bool(key_columns(record.headers))
+            if value.startswith(b'"') and hinted_types(record.headers).get(name, ANY).kind == "decimal":
+                self.hinted_decimals += 1
+
+    def published_type(self) -> ColumnType:
+        shape = Shape()
+        for each in self.published:
+            shape.expect(each)
+        return shape.expected or ANY
+
+
+def new_columns(
+    database: str, table: Table, rows: Sequence[tuple[Fields, Record]], key: Collection[str]
+) -> list[sa.Column[Any]]:
+    """Return the columns that `table` lacks for these rows, each of which comes with its record.
+
+    A field that is always null gets no column, unless its type is published.
+    """
+    known = {name for name in {name for fields, _ in rows for name in fields} if table.column_of(name)}
+    missing: dict[str, _Field] = defaultdict(_Field)
+    spellings: dict[str, str] = {}
+    for fields, record in rows:
+        if not fields.keys() <= known:
+            published = (published_types(record.headers) or ANY).members
+            for name in (each for each in fields if each not in known):
+                missing[spellings.setdefault(name.lower(), name)].add(name, fields[name], record, published)
+    wanted = {
+        name: each
+        for name, each in missing.items()
+        if each.values or (each.published_type() != ANY and _is_column_name(database, name))
+    }
+    if wanted and len(table.columns) + len(wanted) > MAX_COLUMNS:
+        raise Rejected(f"the table {table.name} would have more than {MAX_COLUMNS} columns")
+    for name in wanted:
+        if not _is_column_name(database, name):
+            raise Rejected(f"the field {name[:100]!r} cannot be the name of a column")
+    return [
+        sa.Column(name, _sql_type(database, name, each, is_key=name in key), autoincrement=False, quote=True)
+        for name, each in wanted.items()
+    ]
+
+
+def _is_column_name(database: str, name: str) -> bool:
+    is_reserved = database == "postgresql" and name in _POSTGRESQL_SYSTEM_COLUMNS
+    return not is_reserved and name.isprintable() and 0 < len(name.encode()) <= MAX_NAME_BYTES
+
+
+def _sql_type(database: str, name: str, found: _Field, *, is_key: bool) -> SqlType:
+    column_type = found.published_type()
+    # MariaDB parses a string for a JSON column as a document, and a record's key is seldom JSON.
+    if column_type == ANY or (column_type == JSON and (is_key or database in MYSQL_NAMES)):
+        column_type = _inferred(found, is_key=is_key)
+        if found.published and column_type != JSON:
+            log.warning(
+                "the field %r can hold values of several types, but its new column gets the type of the "
+                "first ones; change the column to JSON to keep every value as it is",
+                name,
+            )
+    if found.is_in_rows and not is_key and set(found.values) == {b"0"}:
+        column_type = ColumnType("decimal")  # A total of no values is the integer 0, whatever follows.
+    if is_key and _would_change_keys(database, column_type):
+        column_type = TEXT
+    if column_type.kind == "decimal" and database == "sqlite" and (found.is_in_rows or found.hinted_decimals):
+        return sa.Numeric()  # A quotient has as many digits as Python's context, and is rounded already.
+    types = _TYPES.get(database, _PORTABLE)
+    return types.get(column_type.kind.removesuffix("_ns")) or sa.Numeric(
+        *(column_type.size or _MYSQL_WIDEST_DECIMAL)
+    )
+
+
+def _would_change_keys(database: str, column_type: ColumnType) -> bool:
+    """Rounding to microseconds would merge keys. MySQL's binary keys take a string without decoding it."""
+    return column_type.kind.endswith("_ns") or (column_type.kind == "binary" and database in MYSQL_NAMES)
+
+
+def _inferred(found: _Field, *, is_key: bool) -> ColumnType:
+    """Return the type that the values show. It is text if another type would alter one of them."""
+    starts = {value[0] for value in found.values}
+    if starts <= set(b"[{"):
+        return JSON
+    if starts <= set(b"tf"):
+        return ColumnType("boolean")
+    numbers = [value for value in found.values if value[0] in b"-0123456789"]
+    if len(numbers) + found.hinted_decimals == len(found.values):
+        return ColumnType("decimal" if found.hinted_decimals else _kind_of_numbers(numbers))
+    if not starts.isdisjoint(b"[{"):
+        return TEXT
+    shape = Shape()
+    with suppress(ValueError):  # The column's converter rejects the record that cannot be decoded.
+        shape.add([_decode(each) for each in found.values])
+        column_type = shape.column_type()
+        # A time has several spellings, which are different keys.
+        is_exact = column_type.kind in ("uuid", "date") or not (is_key or column_type.kind.endswith("_ns"))
+        if is_exact and not shape.added_by(column_type):
+            return column_type
+    return TEXT
+
+
+def _kind_of_numbers(numbers: Sequence[bytes]) -> str:
+    if not all(each.lstrip(b"-").isdigit() for each in numbers):
+        return "double"
+    return "integer" if all(-(2**63) <= Decimal(each.decode()) < 2**63 for each in numbers) else "decimal"

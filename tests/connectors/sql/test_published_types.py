@@ -1,0 +1,101 @@
+"""The columns that the sink creates have the types that the records publish, without any setting."""
+
+import json
+from datetime import timedelta
+from decimal import Decimal
+
+import pytest
+
+from streamkeep import Producer
+from streamkeep.connect import testing
+from tests.support import sales
+from tests.support.schema_registry import MockRegistry
+
+BOTH = pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
+POSTGRESQL = pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+
+
+async def copy(delivery, types, *values, first=0):
+    delivery.config |= {"auto_create": True, "key": ["id"]}
+    headers = {"streamkeep.types": f"id=integer,v={types}"} if types else {}
+    async with Producer(delivery.cluster.bootstrap) as producer:
+        for number, value in enumerate(values, first):
+            row = json.dumps({"id": number, "v": value}).encode()
+            await producer.send(delivery.topic, row, key=b"%d" % number, headers=headers)
+    await testing.run_once(delivery.cluster.bootstrap, delivery.definition)
+
+
+@POSTGRESQL
+@pytest.mark.parametrize(
+    ("published", "values", "column"),
+    [
+        ("decimal(12,2)", ["9.99", "NaN"], "numeric"),
+        ("decimal", [None], "numeric"),
+        ("decimal", ["1." + "1" * 50], "numeric"),
+        ("double", [1], "numeric"),
+        ("timestamp", ["0001-01-01T00:00:00Z", "2024-03-25T08:00:00.123456789Z"], "timestamp with time zone"),
+        ("local_timestamp", ["0044-03-15 12:00:00 BC", "infinity"], "timestamp without time zone"),
+        ("time", ["24:00:00"], "time without time zone"),
+        ("interval", ["P1M", "-PT9H"], "interval"),
+        ("json", [1, "a"], "jsonb"),
+        ("text", ["2024-03-25"], "text"),
+        ("", ["2024-03-25"], "date"),
+        ("", ["03:45"], "text"),
+        ("", ["9.99"], "text"),
+        ("", [2**64], "numeric"),
+    ],
+)
+async def test_a_new_column_holds_every_value_of_its_type(delivery, target, published, values, column):
+    await copy(delivery, published, *values)
+    assert target.sql("select pg_typeof(v)::text from items") == [(column,)] * len(values)
+
+
+@BOTH
+@pytest.mark.parametrize("published", ["decimal(12,2)", "decimal(38,2)", "decimal", "integer"])
+async def test_a_value_that_does_not_fit_is_a_failed_record_and_no_reason_for_text(
+    delivery, target, published
+):
+    delivery.keep_dead_letters()
+    await copy(delivery, published, "n/a", "9", "100")
+    assert target.sql("select max(v), count(*) from items") == [(100, 2)]
+    assert [each.key for each in delivery.dead_letters()] == [b"0"]
+
+
+@BOTH
+async def test_durations_compare_by_their_length(delivery, target):
+    await copy(delivery, "interval", "PT9H", "P2DT0.5S", "-P3D")
+    assert target.sql("select max(v) from items")[0][0] in (timedelta(2, 0.5), 172_800.5)
+
+
+@pytest.mark.parametrize("target", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(("published", "value"), [("decimal", "0.12345678901234567891"), ("interval", "P1M")])
+async def test_sqlite_rejects_what_it_cannot_store_exactly(delivery, target, published, value):
+    delivery.keep_dead_letters()
+    await copy(delivery, published, value)
+    assert (len(delivery.dead_letters()), delivery.rows()) == (1, [])
+
+
+@POSTGRESQL
+@pytest.mark.parametrize("stored", [{}, {"types": "basic"}, {"types": "full"}])
+@pytest.mark.parametrize(
+    ("published", "old", "new"),
+    [("decimal(12,2)", "9.99", "100.00"), ("binary", "AP8=", "AAA="), ("interval", "PT9H", "P2D")],
+)
+async def test_a_table_of_0_8_0_keeps_its_types_and_grows(delivery, target, stored, *, published, old, new):
+    target.sql("create table items (id bigint primary key, v text)", f"insert into items values (0, '{old}')")
+    delivery.config |= stored
+    await copy(delivery, published, new, first=1)
+    assert delivery.rows() == [(0, old), (1, new)]
+
+
+@BOTH
+async def test_a_renamed_field_keeps_its_column(delivery, target):
+    def order(registry, number, name, **more):
+        schema = {"type": "record", "name": "Order", "fields": [{"name": name, "type": "long", **more}]}
+        return sales.key(registry, number), sales.encoded(registry, schema, json.dumps({name: 5}))
+
+    with MockRegistry() as registry:
+        delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
+        await delivery.run(order(registry, 1, "amount"))
+        await delivery.run(order(registry, 2, "total", aliases=["amount"]))
+    assert delivery.rows() == [(1, Decimal(5)), (2, Decimal(5))]
