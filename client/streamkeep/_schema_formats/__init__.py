@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 from typing import Protocol, cast
 
+from streamkeep._schema_formats.meanings import Meanings, changed_meanings
 from streamkeep._schema_formats.model import (
     MAX_PROBLEMS,
     MAX_REFERENCES,
@@ -28,11 +29,14 @@ __all__ = [
     "SCHEMA_TYPES",
     "Comparison",
     "InvalidSchemaError",
+    "Meanings",
     "Parsed",
     "Problem",
     "Schema",
+    "changed_meanings",
     "check_limits",
     "compare",
+    "meanings_of",
     "parse",
     "problems",
 ]
@@ -45,6 +49,8 @@ class _Format(Protocol):
     def parse(self, schema: Schema) -> Parsed: ...
 
     def compare(self, reader: Schema, writer: Schema) -> Comparison: ...
+
+    def meanings_of(self, schema: Schema) -> Meanings: ...
 
 
 def parse(schema: Schema) -> Parsed:
@@ -68,6 +74,15 @@ def compare(reader: Schema, writer: Schema) -> Comparison:
     except RecursionError:
         raise InvalidSchemaError("the schemas' types are nested too deeply to compare") from None
     return Comparison(_bounded(found.problems), _bounded(found.warnings))
+
+
+def meanings_of(schema: Schema) -> Meanings:
+    """List what a schema's data means, for `changed_meanings`. Raises `InvalidSchemaError`."""
+    check_limits(schema)
+    try:
+        return _format_of(schema).meanings_of(schema)
+    except RecursionError:
+        raise InvalidSchemaError("the schema's types are nested too deeply") from None
 
 
 def problems(reader: Schema, writer: Schema) -> list[Problem]:

@@ -9,8 +9,10 @@ from abc import ABC, abstractmethod
 from dataclasses import astuple
 from typing import Any
 
+import msgspec
+
 from streamkeep import _schema_formats as formats
-from streamkeep._schema_formats import Comparison, InvalidSchemaError, Parsed, Problem, Schema
+from streamkeep._schema_formats import Comparison, InvalidSchemaError, Meanings, Parsed, Problem, Schema
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ChildProcess
 
@@ -36,6 +38,9 @@ class Checker(ABC):
     async def compare(self, reader: Schema, writer: Schema) -> Comparison: ...
 
     @abstractmethod
+    async def meanings_of(self, schema: Schema) -> Meanings: ...
+
+    @abstractmethod
     async def close(self) -> None: ...
 
     async def problems(self, reader: Schema, writer: Schema) -> list[Problem]:
@@ -55,6 +60,9 @@ class InProcessChecker(Checker):
 
     async def compare(self, reader: Schema, writer: Schema) -> Comparison:
         return formats.compare(reader, writer)
+
+    async def meanings_of(self, schema: Schema) -> Meanings:
+        return formats.meanings_of(schema)
 
     async def close(self) -> None:
         """There is nothing to release."""
@@ -81,6 +89,9 @@ class ProcessChecker(Checker):
     async def compare(self, reader: Schema, writer: Schema) -> Comparison:
         lists = await self._call("compare", reader, writer)
         return Comparison(*([Problem(*each) for each in found] for found in lists))
+
+    async def meanings_of(self, schema: Schema) -> Meanings:
+        return msgspec.convert(await self._call("meanings", schema), Meanings)
 
     async def close(self) -> None:
         self._is_closed = True

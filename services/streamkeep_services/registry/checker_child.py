@@ -10,6 +10,8 @@ import traceback
 from dataclasses import astuple
 from typing import Any
 
+import msgspec
+
 from streamkeep import _schema_formats as formats
 from streamkeep._schema_formats import InvalidSchemaError, Schema
 from streamkeep_common.limits import MIB
@@ -50,6 +52,8 @@ def _answer(request: bytes, memory_limit_bytes: int) -> dict[str, Any]:
         ]
         if operation == "parse":
             return {"result": astuple(formats.parse(*schemas))}
+        if operation == "meanings":
+            return {"result": msgspec.to_builtins(formats.meanings_of(*schemas))}
         return {"result": formats.compare(*schemas)}
     except InvalidSchemaError as error:
         return {"invalid": str(error)[:_MAX_MESSAGE_LENGTH]}

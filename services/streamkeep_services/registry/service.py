@@ -6,9 +6,18 @@ import hashlib
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import NamedTuple
 
-from streamkeep._schema_formats import MAX_REFERENCES, InvalidSchemaError, Parsed, Schema, check_limits
+from streamkeep._schema_formats import (
+    MAX_REFERENCES,
+    InvalidSchemaError,
+    Meanings,
+    Parsed,
+    Schema,
+    changed_meanings,
+    check_limits,
+)
 from streamkeep._schema_formats.model import fingerprint
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.mirroring import MIRROR_STATES
@@ -23,6 +32,8 @@ from streamkeep_services.registry.store import Store
 _logger = get_logger("streamkeep.registry.service")
 
 _MAX_REASONS = 100
+_MAX_REASON_LENGTH = 2000
+_MAX_REMEMBERED_SLOTS = 200_000
 
 
 class Offer(NamedTuple):
@@ -64,6 +75,8 @@ class Registry:
         self.store = store
         self._checker = checker
         self._meanings: dict[int, _Meaning | None] = {}
+        self._data_meanings: dict[int, Meanings] = {}
+        """By id, because each new version is compared with all of its subject's."""
 
     async def schema(self, schema_id: int) -> StoredSchema:
         """Return the schema with this id. A known one needs no cluster."""
@@ -243,7 +256,31 @@ class Registry:
                 reasons.append(f"{name} was imported, but cannot be parsed for a comparison: {error}")
             if len(reasons) >= _MAX_REASONS:
                 break
+        if checks and not reasons:
+            return await self._changed_meanings(new, checks[0].old)
         return reasons[:_MAX_REASONS]
+
+    async def _changed_meanings(self, new: Schema, latest: Version) -> list[str]:
+        """Whatever the level, consider all versions up to `latest`, because a topic keeps their records."""
+        if sum(len(each.slots) for each in self._data_meanings.values()) > _MAX_REMEMBERED_SLOTS:
+            self._data_meanings.clear()
+        history = {}
+        for version in self.store.state.versions(latest.subject):
+            stored = self.store.state.stored(version.id)
+            if version.number <= latest.number and stored.schema_type == new.schema_type:
+                history[version.number] = await self._meanings_of(version.id, stored)
+        reasons = islice(changed_meanings(await self._checker.meanings_of(new), history), _MAX_REASONS)
+        return [f"earlier data would get another meaning: {each[:_MAX_REASON_LENGTH]}" for each in reasons]
+
+    async def _meanings_of(self, schema_id: int, stored: StoredSchema) -> Meanings:
+        if schema_id not in self._data_meanings:
+            try:
+                found = await self._checker.meanings_of(_source_of(self.store.state, stored))
+            except InvalidSchemaError as error:  # It was imported as it is, and no reader here decodes it.
+                _logger.warning("new versions are not compared with schema %d: %r", schema_id, str(error))
+                return Meanings()
+            self._data_meanings[schema_id] = found
+        return self._data_meanings[schema_id]
 
     async def _parses(self, schema: Schema) -> bool:
         try:

@@ -100,9 +100,6 @@ class _Resolution:
             )
         elif read.get("logicalType") == written.get("logicalType") == "decimal":
             self._decimal(reader, writer, path)
-        elif read.get("logicalType") != written.get("logicalType"):
-            before, after = (each.attributes.get("logicalType", each.kind) for each in (writer, reader))
-            self._warn(path, f"values written as {excerpt(before)} are read as {excerpt(after)}")
         elif (writer.kind, reader.kind) == ("bytes", "string"):
             self._warn(path, "bytes are read as a string, which fails unless they are UTF-8")
 

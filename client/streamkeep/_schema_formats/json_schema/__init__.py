@@ -5,9 +5,11 @@ from __future__ import annotations
 from jsonschema import Draft202012Validator
 
 from streamkeep._schema_formats import json_text
+from streamkeep._schema_formats.json_schema import slots
 from streamkeep._schema_formats.json_schema.inclusion import Prover
 from streamkeep._schema_formats.json_schema.loading import Loaded, load_schema
 from streamkeep._schema_formats.json_schema.spellings import list_spellings
+from streamkeep._schema_formats.meanings import Meanings
 from streamkeep._schema_formats.model import (
     Comparison,
     InvalidSchemaError,
@@ -24,6 +26,10 @@ def parse(schema: Schema) -> Parsed:
     )
     text, normalized = json_text.dump(source), json_text.dump(source, sort_keys=True)
     return Parsed(text, fingerprint("JSON", text), normalized, fingerprint("JSON", normalized))
+
+
+def meanings_of(schema: Schema) -> Meanings:
+    return slots.meanings_of(load_schema(schema).root)
 
 
 def compare(reader: Schema, writer: Schema) -> Comparison:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from typing import Any
 
+from streamkeep._schema_formats.meanings import Meanings
 from streamkeep._schema_formats.model import (
     MAX_SCHEMA_BYTES,
     Comparison,
@@ -12,6 +14,7 @@ from streamkeep._schema_formats.model import (
     Schema,
     fingerprint,
 )
+from streamkeep._schema_formats.protobuf import slots
 from streamkeep._schema_formats.protobuf.comparison import compare_files
 from streamkeep._schema_formats.protobuf.loading import Loader
 from streamkeep._schema_formats.protobuf.printer import print_file
@@ -34,9 +37,14 @@ def parse(schema: Schema) -> Parsed:
     )
 
 
+def meanings_of(schema: Schema) -> Meanings:
+    return slots.meanings_of(_linked(schema))
+
+
 def compare(reader: Schema, writer: Schema) -> Comparison:
-    files = []
-    for schema in (reader, writer):
-        loader = Loader(schema.imports(), is_strict=False)
-        files.append(loader.link(loader.load(schema.text)[1]))
-    return compare_files(*files)
+    return compare_files(_linked(reader), _linked(writer))
+
+
+def _linked(schema: Schema) -> Any:
+    loader = Loader(schema.imports(), is_strict=False)
+    return loader.link(loader.load(schema.text)[1])

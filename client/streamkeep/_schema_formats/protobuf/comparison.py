@@ -45,7 +45,7 @@ class _Comparer:
     def run(self, reader: Any, writer: Any) -> Comparison:
         if reader.package != writer.package:
             self._refuse("/", f"the reader's package is {reader.package!r}, the writer's {writer.package!r}")
-        self._declarations(_messages_of(reader), _messages_of(writer))
+        self._declarations(messages_of(reader), messages_of(writer))
         return self.messages()
 
     def messages(self, *pairs: tuple[Any, Any]) -> Comparison:
@@ -84,9 +84,8 @@ class _Comparer:
 
     def _type(self, read: Any, written: Any, path: str) -> None:
         kinds = read_kind, written_kind = _kind_of(read), _kind_of(written)
-        change = (
-            f"the field {read.name} is {_describe(read)} in the reader, {_describe(written)} in the writer"
-        )
+        read_as, written_as = describe_type(read), describe_type(written)
+        change = f"the field {read.name} is {read_as} in the reader, {written_as} in the writer"
         if read_kind != written_kind and not any(group.issuperset(kinds) for group in _WIRE_GROUPS):
             self._refuse(path, change)
         elif read.message_type is not None:
@@ -134,7 +133,7 @@ class _Comparer:
         self._found.problems.append(Problem(path, reason))
 
 
-def _messages_of(file: Any) -> dict[str, Any]:
+def messages_of(file: Any) -> dict[str, Any]:
     """A file without messages of its own stands for those that it imports publicly."""
     found: dict[str, Any] = {}
     files = [file]
@@ -160,7 +159,7 @@ def _kind_of(field: Any) -> str:
     return FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
 
 
-def _describe(field: Any) -> str:
+def describe_type(field: Any) -> str:
     named = field.message_type or field.enum_type
     return _kind_of(field) if named is None else f"the {_kind_of(field)} {named.full_name}"
 

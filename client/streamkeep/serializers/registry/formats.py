@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from base64 import b64decode
-from collections.abc import Mapping, Sequence
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import cached_property
 from importlib import import_module
 from io import BytesIO
 from typing import Any, cast
@@ -20,6 +21,13 @@ from google.protobuf.message_factory import GetMessageClass
 from streamkeep._schema_formats import Schema
 from streamkeep.serializers import JSON, SchemaRegistryError
 from streamkeep.serializers.protobuf import ProtobufSerializer
+from streamkeep.serializers.registry.protobuf_numbers import (
+    Numbering,
+    numbering_of,
+    renamed_numbers,
+    renumber,
+    reused_numbers,
+)
 
 MAX_NESTING = 100
 """The deepest nesting of Protobuf message types that is accepted. A record starts with one index for each
@@ -104,6 +112,7 @@ class DescriptorFormat:
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
         self._pool = DescriptorPool()
         self._loaded: set[str] = set()
+        self._text, self._imports = text, imports
         for name, each in imports.items():
             self._add(name, _required_descriptor(each))
         self._proto = _required_descriptor(text)
@@ -131,6 +140,24 @@ class DescriptorFormat:
         with suppress(KeyError):
             return self._pool.FindMessageTypeByName(full_name)
         return None
+
+    @cached_property
+    def numbering(self) -> Numbering:
+        return numbering_of(list(map(_required_descriptor, (self._text, *self._imports.values()))))
+
+    def for_data_of(self, own: DescriptorFormat, between: Iterable[DescriptorFormat]) -> DescriptorFormat:
+        """Return this version as it must read the data of `own`, given the versions between the two.
+
+        Those are consumed only if a number has another name here.
+        """
+        if not renamed_numbers(own.numbering, self.numbering):
+            return self
+        if not (reused := reused_numbers([each.numbering for each in (own, *between, self)])):
+            return self
+        files = list(map(_required_descriptor, (self._text, *self._imports.values())))
+        renumber(files, reused, own.numbering)
+        text, *imports = (b64encode(each.SerializeToString()).decode() for each in files)
+        return DescriptorFormat(text, dict(zip(self._imports, imports, strict=True)))
 
     def _add(self, name: str, proto: FileDescriptorProto) -> Any:
         """Add a Protobuf file to the descriptor pool, ignoring imports that are unavailable."""

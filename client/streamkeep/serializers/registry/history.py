@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -96,6 +96,13 @@ class History:
             self.warn(schema_id, f"several subjects have it, and none is {self._topic}-{self._part}")
             return None
         return found[0] if found else None
+
+    def between(self, schema_id: int, newest: Version) -> Iterator[int]:
+        """Yield the ids of the versions after a schema's and before `newest`, also if deleted. It blocks."""
+        places = {each.subject: each.version for each in self._places_of(schema_id)}
+        for number in self._client.version_numbers(newest.subject, deleted=True):
+            if places.get(newest.subject, 0) < number < newest.version:
+                yield self._client.version(newest.subject, number, deleted=True).id
 
     def versions(self) -> list[int]:
         """Return the numbers of all versions that the subjects met so far have had. It blocks."""

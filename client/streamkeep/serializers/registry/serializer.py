@@ -308,9 +308,7 @@ class RegistrySerializer:
         own, known, newest = self._compile_for_reading(schema_id, schema), dict(history.newest), None
         try:
             if (version := history.newer_than(schema_id)) and version.schema.type == schema.type:
-                newest = self._compile_for_reading(
-                    version.id, _readable(partial(self._client.by_id, version.id))
-                )
+                newest = self._newest_format(own, version.id, history.between(schema_id, version))
         except SchemaRegistryUnavailableError:
             raise
         except SchemaRegistryError as error:
@@ -319,6 +317,18 @@ class RegistrySerializer:
             if any(history.newest[subject].id != each.id for subject, each in known.items()):
                 self._decoders = {}  # They lead to a version that is no longer the newest.
         return history.reader(schema_id, own, newest)
+
+    def _newest_format(self, own: Any, newest_id: int, ids_between: Iterable[int]) -> Any:
+        def fetch(schema_id: int) -> Schema:
+            return _readable(partial(self._client.by_id, schema_id))
+
+        newest = self._compile_for_reading(newest_id, fetch(newest_id))
+        if not isinstance(newest, DescriptorFormat):
+            return newest
+        schemas = ((each, fetch(each)) for each in ids_between)
+        return newest.for_data_of(
+            own, (self._compile_for_reading(*each) for each in schemas if each[1].type == "PROTOBUF")
+        )
 
     def _compile_for_reading(self, schema_id: int, schema: Schema) -> Any:
         reader = self._format if isinstance(self._format, AvroFormat) else None
