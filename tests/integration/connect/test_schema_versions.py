@@ -48,7 +48,7 @@ def written(cluster, sink, tmp_path):
             {"transform": [{"type": "rename", "fields": {"cents": "n", "shop": "cents"}}]},
             ("web", 5),
         ),
-        ("cents integer", {"auto_create": True}, (5, 5, "web")),
+        ("cents integer", {"auto_create": True}, (5, "web")),
         ("cents integer, amount integer", {"transform": [MASK]}, (0, 0)),
         ("cents integer", {"transform": [{"type": "drop", "fields": ["cents"]}]}, (None,)),
         (

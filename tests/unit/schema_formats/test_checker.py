@@ -95,10 +95,6 @@ async def test_a_closed_checker_starts_no_child(checker, children):
     assert not children
 
 
-async def test_a_changed_time_unit_is_allowed_and_logged(caplog):
-    micros, millis = (
-        Schema("AVRO", json.dumps({"type": "long", "logicalType": f"timestamp-{unit}"}))
-        for unit in ("micros", "millis")
-    )
-    assert await InProcessChecker().problems(micros, millis) == []
-    assert 'written as "timestamp-millis" are read as "timestamp-micros"' in caplog.text
+async def test_bytes_that_become_a_string_are_allowed_and_logged(caplog):
+    assert await InProcessChecker().problems(Schema("AVRO", '"string"'), Schema("AVRO", '"bytes"')) == []
+    assert "bytes are read as a string" in caplog.text
