@@ -81,8 +81,9 @@ class Database:
     """A PostgreSQL connection in autocommit mode. Query parameters are written `$1`, so `%` in a name needs
     no escape."""
 
-    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
+    def __init__(self, connection: psycopg.AsyncConnection[Any], *, keeps_padding: bool = False) -> None:
         self.connection = connection
+        self._keeps_padding = keeps_padding
         self.major_version = connection.info.server_version // 10_000
         self.encoding = connection.info.parameter_status("server_encoding")
         self._readings: dict[int, Reading] = {}
@@ -154,7 +155,8 @@ class Database:
         if unknown := [each.type_oid for each in columns if each.type_oid not in self._readings]:
             bases = [each.base for each in self._remembered_types.values()]
             derived = self._remembered_types | await self.derived_types(unknown + bases)
-            types = Types(derived, await self.value("select scale(0::money::numeric)"))
+            money_scale = await self.value("select scale(0::money::numeric)")
+            types = Types(derived, money_scale, keeps_padding=self._keeps_padding)
             self._readings.update({oid: types.reading(oid) for oid in unknown})
         return {name: self._readings[oid].modified(modifier) for name, oid, modifier in columns}
 
@@ -176,6 +178,8 @@ class Server:
         fixed = {"options": " ".join(options), "client_encoding": "UTF8", "application_name": application}
         self._conninfo = make_conninfo("", **{**CONNECTION_DEFAULTS, **given, **fixed})
         self.has_several_hosts = "," in str(given.get("host") or given.get("hostaddr"))
+        self.keeps_padding = False
+        """Whether the connections that are opened from now on read `char(n)` with its spaces."""
         self._open: set[LimitedAsyncConnection] = set()
 
     def limit_silence(self, limit_s: float) -> None:
@@ -196,7 +200,7 @@ class Server:
         connection.silence_limit_s = silence_limit_s
         self._open.add(connection)
         try:
-            database = Database(connection)
+            database = Database(connection, keeps_padding=self.keeps_padding)
             await database.configure()
             yield database
         finally:

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from streamkeep.connect.connectors.postgres.decoding.values import CHAR_OID
 from streamkeep.connect.connectors.postgres.settings import TableName
 
 JsonOffset: TypeAlias = dict[str, Any]
@@ -194,12 +195,29 @@ class Offset(Struct, frozen=True, omit_defaults=True):
     histories: tuple[History, ...] = ()
     truncated: tuple[int, ...] = ()
     """The oids of the tables whose TRUNCATE is not in their histories yet."""
+    keeps_padding: bool = True
+    """Whether `char(n)` is written with its spaces, as releases up to 0.8.0 did. A connector that has done so
+    continues to in all columns, because its rows would otherwise get second keys, and no longer join."""
 
 
 def load_offset(entries: JsonOffset) -> Offset:
     captured = [entry for name, entry in entries.items() if name != POSITION and _HISTORY not in entry]
     histories = [entry[_HISTORY] for entry in entries.values() if _HISTORY in entry]
-    return msgspec.convert({**entries[POSITION], "captured": captured, "histories": histories}, Offset)
+    offset = msgspec.convert({**entries[POSITION], "captured": captured, "histories": histories}, Offset)
+    return offset if _may_have_char_columns(offset) else replace(offset, keeps_padding=False)
+
+
+def _may_have_char_columns(offset: Offset) -> bool:
+    """A table's types are known only if it has both a history and a fingerprint."""
+    fingerprints = {each.table.topic: each.fingerprint for each in offset.captured}
+    if not fingerprints or fingerprints.keys() != {each.topic for each in offset.histories}:
+        return True
+    oids = {column.type_oid for each in offset.histories for column in each.columns}
+    for fingerprint in fingerprints.values():
+        if fingerprint is None:
+            return True
+        oids.update(each.base for each in fingerprint.types)
+    return CHAR_OID in oids
 
 
 def changed_histories(before: Mapping[str, History], after: Mapping[str, History]) -> JsonOffset:

@@ -70,6 +70,7 @@ class Postgres(Settings, Source[JsonOffset]):
         transforms: Sequence[Transform],
     ) -> AsyncGenerator[CapturedTable]:
         output = FORMATS[self.format](self.context.name, "", RealClock())
+        self._read_values_as_at(await self._stored_offset(wait=False))
         async with (
             self._installation() as installation,
             self._server.connect() as reading,
@@ -116,6 +117,9 @@ class Postgres(Settings, Source[JsonOffset]):
                 offsets = OffsetStore(self.context.client, self.context.id)
                 yield Installation(database, self, self._names, offsets)
 
+    def _read_values_as_at(self, stored: Offset | None) -> None:
+        self._server.keeps_padding = stored is not None and stored.keeps_padding
+
     def _stop_waiting(self, _error: Exception) -> None:
         """The connection that watches the server has failed, so the others get a limit too."""
         self._server.limit_silence(SILENCE_LIMIT_S)
@@ -145,6 +149,7 @@ class Postgres(Settings, Source[JsonOffset]):
 
     async def _start(self, stack: AsyncExitStack, stored: Offset | None) -> Reader:
         clock = RealClock()
+        self._read_values_as_at(stored)
         self.context.details["phase"] = "connecting"
         installation = await stack.enter_async_context(self._installation())
         health = Health(self._server, installation, self.context)

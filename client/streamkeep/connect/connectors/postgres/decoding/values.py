@@ -31,6 +31,9 @@ OUTPUT_SETTINGS = {
 }
 """The PostgreSQL session settings that produce the text formats which this module parses."""
 
+CHAR_OID = 1042
+"""The type `char(n)`, which pads its values with spaces and ignores them in comparisons."""
+
 _MONEY = 790
 _NUMERIC = 1700
 _MODIFIER_BASE = 4
@@ -68,10 +71,14 @@ def _sized(column_type: ColumnType, size: int) -> ColumnType:
 class Types:
     """Provides the value converter for each type in a database. Values of unknown types remain text."""
 
-    def __init__(self, derived: Mapping[int, DerivedType], money_scale: int) -> None:
+    def __init__(
+        self, derived: Mapping[int, DerivedType], money_scale: int, *, keeps_padding: bool = False
+    ) -> None:
         self._derived = derived
         self._money_type = decimal_type(MAX_DECIMAL_DIGITS, money_scale)
         self._simple: dict[int, Converter] = {**_BUILT_IN, _MONEY: partial(_money, money_scale)}
+        if not keeps_padding:
+            self._simple[CHAR_OID] = _without_padding
 
     def reading(self, oid: int) -> Reading:
         return Reading(self.converter(oid), self._column_type(oid))
@@ -92,6 +99,11 @@ class Types:
             return self.converter(base)
         tokens = rb'[{}]|"(?:[^"\\]++|\\.)*+"|[^{}%b]+' % re.escape(delimiter.encode())
         return partial(_array, re.compile(tokens, re.DOTALL), self.converter(base))
+
+
+def _without_padding(text: bytes) -> str:
+    """Do as PostgreSQL's cast to text does, so that the value equals the texts that it joins there."""
+    return text.rstrip(b" ").decode()
 
 
 def _float(text: bytes) -> float | str:

@@ -112,6 +112,7 @@ class Installation:
             raise _lost_changes(gap)
         _log.warning("copying all tables again: %s", gap)
         created = await self._create(replication, origin, snapshot=True)
+        created = replace(created, keeps_padding=stored.keeps_padding)
         if (origin.system_id, origin.database) != (stored.origin.system_id, stored.origin.database):
             return created  # Its tables have other oids, although they were not swapped.
         return replace(created, histories=stored.histories, truncated=stored.truncated)
@@ -165,7 +166,8 @@ class Installation:
         await self.slot.drop()
         lsn = await self.slot.create(replication)
         captured = () if snapshot else tuple(map(Captured, tables))
-        return Offset(origin, await self._publication.oid(), self.settings.format, lsn, captured)
+        publication_oid = await self._publication.oid()
+        return Offset(origin, publication_oid, self.settings.format, lsn, captured, keeps_padding=False)
 
     async def _why_not_resumable(
         self, replication: Database, origin: Origin, stored: Offset, slot: Any
