@@ -40,6 +40,8 @@ URLS = [
         ({"headers": {"A B": "1"}}, "not a valid name"),
         ({"headers": {"Content-Length": "1"}}, "itself"),
         ({"headers": {"Authorization": "sesame"}}, "move it"),
+        ({"secret_headers": {"Proxy-Authorization": "sesame"}}, "proxy_url"),
+        ({"headers": {"proxy-authorization": "sesame"}}, "proxy_url"),
         ({"url": "http://me:sesame@h", "secret_headers": {"Authorization": "x"}}, "twice"),
     ],
 )

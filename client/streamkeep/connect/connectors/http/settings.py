@@ -18,7 +18,7 @@ from streamkeep_common.limits import MIB
 KeyFormat: TypeAlias = Literal["plain", "json"]
 
 _OWN_HEADERS = ("accept-encoding", "content-length", "idempotency-key", "transfer-encoding")
-_CREDENTIAL_HEADERS = ("authorization", "cookie", "proxy-authorization")
+_CREDENTIAL_HEADERS = ("authorization", "cookie")
 
 
 @dataclass(kw_only=True)
@@ -96,5 +96,7 @@ def _check_header(name: str, value: str) -> None:
         raise ValueError(f"{name!r} is not a valid name for a header")
     if name.lower() in _OWN_HEADERS:
         raise ValueError(f"the sink sets the header {name} itself; remove it from the settings")
+    if name.lower() == "proxy-authorization":  # With https it would pass the proxy, and reach the receiver.
+        raise ValueError(f"the header {name} is not sent; write user:password@ into 'proxy_url' instead")
     if not (value.isascii() and value.isprintable()) or value != value.strip():
         raise ValueError(f"the header {name} must be one line of ASCII text, without spaces at its ends")

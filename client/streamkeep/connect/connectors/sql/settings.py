@@ -56,7 +56,8 @@ class Settings(RegistrySettings):
     key, unless the server's zone is UTC."""
     timeout_s: Annotated[int, Meta(ge=1, le=86_400)] = 120
     """PostgreSQL, MySQL and MariaDB: how long the server may be silent before the sink connects again. Keep
-    it above the 60 s for which a statement waits for a lock. Creating or altering a table has no limit."""
+    it above the 60 s for which a statement waits for a lock. Creating or altering a table has no limit,
+    except with the driver mysqlclient, which `mysql+pymysql://` avoids."""
 
     def __post_init__(self) -> None:
         check_formats(self.time_format)

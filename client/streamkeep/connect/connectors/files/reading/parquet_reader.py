@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from io import BufferedIOBase
 from typing import Any
@@ -19,6 +20,8 @@ from streamkeep.datatypes.times import EPOCH, MILLISECOND, read_instant
 from streamkeep_common.limits import MIB
 
 _MAX_CHUNK_ROWS = 5_000
+_VARIANT = re.compile(r"^ *\w+ group field_id=\S+ (.*) \(Variant\(\d+\)\) \{$", re.MULTILINE)
+"""PyArrow shows the logical type of a group only in the text of a schema."""
 
 
 def parquet_chunks(stream: BufferedIOBase, progress: Progress) -> Iterator[tuple[list[Row], Progress]]:
@@ -26,6 +29,7 @@ def parquet_chunks(stream: BufferedIOBase, progress: Progress) -> Iterator[tuple
     # The checksum that later identifies the file covers all of it, not just the rows read so far.
     try:
         file = _open(stream, "ns")
+        _check_logical_types(file.schema)
         has_int96 = any(file.schema.column(n).physical_type == "INT96" for n in range(len(file.schema)))
         coarse = _batches(_open(stream, "ms"), progress.lines) if has_int96 else None
         # A reader takes nanoseconds for INT96 if the values need them, and their years may rule that out.
@@ -53,6 +57,16 @@ def _open(stream: BufferedIOBase, int96_unit: str) -> pq.ParquetFile:
         page_checksum_verification=True,
         coerce_int96_timestamp_unit=int96_unit,
     )
+
+
+def _check_logical_types(schema: pq.ParquetSchema) -> None:
+    """Raise ValueError for the types of which Arrow returns the stored bytes instead of the values."""
+    leaves = map(schema.column, range(len(schema)))
+    found = [(each.path, "INTERVAL") for each in leaves if each.converted_type == "INTERVAL"]
+    found += ((name, "VARIANT") for name in _VARIANT.findall(str(schema)))
+    if found:
+        name, kind = found[0]
+        raise ValueError(f"column {name!r} has the type {kind}, which cannot be read; convert it to text")
 
 
 def _row(line: int, fields: dict[str, Any], types: tuple[str, bytes]) -> Row:
