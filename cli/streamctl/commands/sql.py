@@ -24,6 +24,7 @@ from streamkeep_local.extras import install_command
 if TYPE_CHECKING:
     from streamctl.sql.results import Result
     from streamctl.sql.session import Session
+    from streamkeep.connect.connectors.files.reading.csv_options import TotalRow
     from streamkeep.tables import ScanStats
 
 _PROGRESS_INTERVAL_S = 0.1
@@ -50,6 +51,11 @@ _PROGRESS_INTERVAL_S = 0.1
     help="What to do with a value that does not fit its column.",
 )
 @click.option(
+    "--total-row",
+    type=click.Choice(["skip", "keep"]),
+    help="Leave out or read a CSV file's last row that looks like a total. Without this, the query fails.",
+)
+@click.option(
     "--memory",
     default="1GiB",
     show_default=True,
@@ -67,7 +73,9 @@ _PROGRESS_INTERVAL_S = 0.1
 @registry_flags
 @rows_options
 @pass_invocation
-def sql(invocation: Invocation, /, *, query: str, memory: str, max_rows: int, **reading: Any) -> None:
+def sql(
+    invocation: Invocation, /, *, query: str, memory: str, max_rows: int, total_row: TotalRow, **reading: Any
+) -> None:
     """Query topics with SQL.
 
     The dialect is DuckDB's. A QUERY of - is read from stdin.
@@ -86,11 +94,24 @@ def sql(invocation: Invocation, /, *, query: str, memory: str, max_rows: int, **
         raise CommandError(f"`streamctl sql` needs the extra 'tables': {install_command('tables')}")
     table_options = _table_options(**reading)
     table_options["request_timeout_ms"] = round(invocation.stall_timeout_s * 1_000)
-    _query(invocation, _read_query(query), _memory_bytes(memory), table_options, max_rows)
+    _query(
+        invocation,
+        _read_query(query),
+        _memory_bytes(memory),
+        table_options,
+        max_rows=max_rows,
+        total_row=total_row,
+    )
 
 
 def _query(
-    invocation: Invocation, query: str, memory_bytes: int, table_options: dict[str, Any], max_rows: int
+    invocation: Invocation,
+    query: str,
+    memory_bytes: int,
+    table_options: dict[str, Any],
+    *,
+    max_rows: int,
+    total_row: TotalRow,
 ) -> None:
     import tempfile
 
@@ -120,7 +141,9 @@ def _query(
             credentials=security.credentials,
         ) as client,
         Session(
-            client, topics, Options(folder, memory_bytes, table_options, held_bytes=held_bytes)
+            client,
+            topics,
+            Options(folder, memory_bytes, table_options, held_bytes=held_bytes, total_row=total_row),
         ) as session,
     ):
         results = session.run(query, as_json=invocation.output in ("json", "yaml"))

@@ -1,7 +1,7 @@
 """Reads the local CSV files that a query names as tables, with the reader of the files source.
 
-That reader understands title rows, decimal commas and rows of totals, and does not guess at an ambiguous
-value. Each column gets one type for all the files of a pattern, and DuckDB reads the rows as Parquet.
+That reader understands title rows and decimal commas, and does not guess at an ambiguous value or at a row
+of totals. Each column gets one type for all the files of a pattern, and DuckDB reads them as Parquet.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ import pyarrow.parquet as pq
 
 from streamctl.errors import CommandError
 from streamctl.sql.coercions import Coercion
-from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
-from streamkeep.connect.connectors.files.reading.csv_parser import TOTALS
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table, TotalRow
+from streamkeep.connect.connectors.files.reading.csv_totals import TOTALS
 from streamkeep.connect.connectors.files.reading.csv_types import kind_of
 from streamkeep.connect.connectors.files.reading.listing import File, signature_of
 from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress
@@ -65,7 +65,6 @@ class _Source:
     columns: dict[str, _Column] = field(default_factory=dict)
     text_columns: dict[str, str] = field(default_factory=dict)
     """The columns whose cells are kept as they are, each with the reason if it lies in this file."""
-    totals: set[int] = field(default_factory=set)
     empty_rows: int = 0
 
     def notes(self) -> Iterator[str]:
@@ -73,7 +72,6 @@ class _Source:
         yield from (
             f"{name}, {why}, so the column is read as text." for why in self.text_columns.values() if why
         )
-        yield from (f"{name}, line {line}: this row of totals is left out." for line in self.totals)
         if self.empty_rows:
             yield f"{name}: rows without any value are left out ({self.empty_rows:,} of them)."
 
@@ -85,7 +83,10 @@ class _MisfitError(Exception):
 class LocalCsv:
     """Converts CSV files to Parquet files in `folder`. `warn` receives what the user must know of them."""
 
-    def __init__(self, folder: str, cancel: threading.Event, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self, folder: str, cancel: threading.Event, warn: Callable[[str], None], total_row: TotalRow
+    ) -> None:
+        self._total_row = total_row
         self._folder = folder
         self._cancel = cancel
         self._warn = warn
@@ -200,14 +201,15 @@ class LocalCsv:
                     for row in rows:
                         if row.error:
                             _note_error(row, table.names, source)
-                    values = [row.value for row in rows if not row.error and row.line not in source.totals]
+                    values = [row.value for row in rows if not row.error]
                     out.writelines(each + b"\n" for each in values)
                     _note_values(list(map(decode, values)), table, source)
         if not source.columns:
             raise UnreadableError("line 1: there is no header")
 
     def _chunks(self, source: _Source) -> Iterator[tuple[list[Row], Table]]:
-        file, options = source.file, CsvOptions(types=dict.fromkeys(source.text_columns, "text"))
+        file = source.file
+        options = CsvOptions(types=dict.fromkeys(source.text_columns, "text"), total_row=self._total_row)
         with file.open() as stream:
             reader = TextReader(stream, Progress(file.name, file.signature), "utf-8", options)
             for rows, progress in reader.chunks(settled=True):
@@ -301,9 +303,11 @@ def _files(name: str) -> list[File]:
 def _note_error(row: Row, names: Sequence[str], found: _Source) -> None:
     """Record how the next pass avoids a row's error. Raises UnreadableError if the row is malformed."""
     assert row.error is not None
-    if row.error == TOTALS:
-        found.totals.add(row.line)
-        return
+    if row.error.startswith(TOTALS):
+        raise CommandError(
+            f"{found.file.name}, line {row.line}: {row.error.rpartition('; set ')[0]}; pass --total-row skip "
+            "to leave it out, or --total-row keep to read it as data"
+        )
     name = next((each for each in names if f" in column {excerpt(each)} " in row.error), None)
     if name is None:
         raise UnreadableError(f"line {row.line}: {row.error}")

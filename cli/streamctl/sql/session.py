@@ -34,6 +34,7 @@ from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamctl.sql.stored_text import Fields, is_among, reads_converted_text, with_stored_text
 from streamkeep.blocking import Client
+from streamkeep.connect.connectors.files.reading.csv_options import TotalRow
 from streamkeep.datatypes.values import excerpt
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
 from streamkeep.tables.columns import RECORD_TYPE
@@ -103,6 +104,8 @@ class Options:
     """How much of a result with times or nested values is computed before its first rows are returned. Until
     then, the statement can start over if a value does not have its inferred type.
     """
+    total_row: TotalRow = None
+    """Whether a local CSV file's last row is left out or read if it looks like a total. None fails."""
 
 
 class Session:
@@ -142,7 +145,7 @@ class Session:
         """The warnings about names in that statement that do not read the fields of those names."""
         self._failures: list[Exception] = []
         """The errors of the tables that have been reported."""
-        self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append)
+        self._csv = LocalCsv(options.spill_folder, self._cancel, self._warnings.append, options.total_row)
 
     def __enter__(self) -> Self:
         return self

@@ -73,13 +73,14 @@ def test_a_restricted_session_refuses_a_statement_that_only_contains_a_pivot(cli
         "copy (from 'sales.csv.gz') to 'out.csv'; select sum(total), min(day) from read_csv('out.csv')",
     ],
 )
-def test_a_csv_file_may_have_a_title_decimal_commas_and_totals(session, tmp_path, sql):
+def test_a_csv_file_may_have_a_title_decimal_commas_and_totals(client, session, tmp_path, sql):
     (tmp_path / "sales.csv").write_text(EXPORT, encoding="utf-8-sig")
     (tmp_path / "sales.csv.gz").write_bytes(gzip.compress(EXPORT.encode()))
-    assert rows(session, sql) == [("1244.4", "2024-02-01")]
-    assert [each.partition(", ")[2] for each in session.warnings()] == [
-        "line 6: this row of totals is left out."
-    ]
+    with pytest.raises(CommandError, match=r"line 6: this looks like a row of totals .* --total-row skip"):
+        rows(session, sql)
+    with Session(client, ["orders"], Options(str(tmp_path / "spill"), total_row="skip")) as skipping:
+        assert rows(skipping, sql) == [("1244.4", "2024-02-01")]
+        assert not skipping.warnings()
 
 
 @pytest.mark.parametrize("text", ["a,b\n1,2\n,\n3,4\n\n,\n", 'a\n1\n""\n3\n\n'])

@@ -33,7 +33,7 @@ def types_in(file: Any) -> tuple[list[Any], list[Any]]:
     """Return the messages and the enums that a file's records can contain, except for the well-known ones."""
     messages = list(messages_of(file).values())
     seen = {each.full_name for each in messages}
-    enums = {}
+    enums: dict[str, Any] = {}
     for message in messages:
         enums |= {each.enum_type.full_name: each.enum_type for each in message.fields if each.enum_type}
         for inner in (*message.nested_types, *(each.message_type for each in message.fields)):

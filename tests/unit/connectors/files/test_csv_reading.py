@@ -74,7 +74,7 @@ async def test_no_cell_loses_information(inbox, cells, values):
         ('a,b\nx,"1,234"\n', 2, "decimal", ".", 1234),
         ('a,b\nx,"1,2"\n', 2, "decimal", ",", 1.2),
         ("a,b\nx,1\nx,2\nx,12a\n", 4, "types", {"b": "text"}, "12a"),
-        ("a,b\nx,1\nTotal,1\n", 3, "types", {"a": "text"}, 1),
+        ("a,b\nx,1\nTotal,1\n", 3, "total_row", "keep", 1),
         ("a,b\nx,Zoë\n".encode("cp1252"), 2, "encoding", "cp1252", "Zoë"),
         ("Sales\na,b\nx,1\n", 1, "header_line", 2, 1),
         ("x,1\ny,2\n", 1, "columns", ("a", "b"), 2),

@@ -9,6 +9,8 @@ import msgspec
 
 from streamkeep.datatypes.times import has_year
 
+TotalRow = Literal["skip", "keep"] | None
+
 
 @dataclass(kw_only=True)
 class CsvOptions:
@@ -32,6 +34,8 @@ class CsvOptions:
     """CSV: a `strptime` format such as `%d/%m/%Y`. Default: inferred, and ambiguous dates are rejected."""
     null_values: tuple[str, ...] = ("",)
     """CSV: cells that mean null in every column."""
+    total_row: TotalRow = None
+    """CSV: whether a last row that looks like a total is left out or read. Default: it is rejected."""
 
     def __post_init__(self) -> None:
         if self.delimiter == "\\t":  # as typed on a command line

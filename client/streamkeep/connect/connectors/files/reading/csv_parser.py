@@ -3,8 +3,7 @@ I/O."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -12,13 +11,12 @@ from streamkeep.connect.connectors.files.reading.cells import is_number_or_date
 from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split_fields
 from streamkeep.connect.connectors.files.reading.csv_header import find_table
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
+from streamkeep.connect.connectors.files.reading.csv_totals import TOTALS, has_total_label, may_be_total
 from streamkeep.connect.connectors.files.reading.csv_types import Column
 from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.datatypes.values import encode, excerpt
 
-TOTALS = "this looks like a row of totals; remove it, or list the first column in types"
-_TOTAL = re.compile(r"\s*((grand )?totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
 _SWALLOWED_ROWS = (
     "a quoted field starts here and spans lines that look like separate rows; "
     "set quoting = false if quotes are ordinary text in this file, or quoting = true if they enclose fields"
@@ -28,9 +26,18 @@ _SWALLOWED_ROWS = (
 class CsvParser:
     """Parses one CSV file. To resume in the middle of a file, pass the `table` (delimiter, column names and
     formats) that was detected when its beginning was read.
+
+    `find_sum` takes a row's line, and returns a column in which that row has the sum of the earlier ones.
     """
 
-    def __init__(self, encoding: Encoding, options: CsvOptions, table: Table | None) -> None:
+    def __init__(
+        self,
+        encoding: Encoding,
+        options: CsvOptions,
+        table: Table | None,
+        find_sum: Callable[[int], str | None],
+    ) -> None:
+        self._find_sum = find_sum
         self._encoding = encoding
         self._options = options
         self.table = table
@@ -59,12 +66,15 @@ class CsvParser:
         ):
             fields.pop()
         data = [row for row in fields if not row.is_blank]
-        if not final and data and self._is_total(data[-1], table):
-            del fields[fields.index(data.pop()) :]  # a row of totals is data only if a row follows
+        if not final and data and self._may_be_total(data[-1]):
+            del fields[fields.index(data.pop()) :]  # It is data if another row follows.
         if not (self.table or data or final):
             return [], 0  # what looks like the header may turn out to be a title
         self.empty_rows += sum(_is_empty(row, table) for row in fields if row.start >= skipped)
-        values, errors = self._convert(table, data, texts, final=final)
+        totals = self._last_row_errors(data[-1], table, first_line) if final and data else {}
+        if totals and self._options.total_row == "skip":
+            data.pop()
+        values, errors = self._convert(table, data, texts, totals)
         for row in data:
             if row.start in errors:
                 values[row.start] = "".join(texts[row.start : row.end]).rstrip("\r\n").encode()
@@ -84,7 +94,7 @@ class CsvParser:
         return len(texts)
 
     def _convert(
-        self, table: Table, data: list[Fields], texts: list[str], *, final: bool
+        self, table: Table, data: list[Fields], texts: list[str], totals: dict[int, str]
     ) -> tuple[dict[int, bytes], dict[int, str]]:
         """Convert CSV rows to JSON objects. Return a dict of the JSON values and a dict of the error
         messages, both keyed by the index of the line on which the row starts.
@@ -97,8 +107,7 @@ class CsvParser:
             errors |= {
                 row.start: _SWALLOWED_ROWS for row in spanning if _are_rows(texts[row.start : row.end], table)
             }
-        if final and data and data[-1].start not in errors and self._is_total(data[-1], table):
-            errors[data[-1].start] = TOTALS
+        errors |= totals
         good = [row for row in data if row.start not in errors]
         starts = [row.start for row in good]
         members, spellings = [], list(table.spellings)
@@ -120,9 +129,23 @@ class CsvParser:
                 f"which is not among {excerpt(', '.join(table.names))}"
             )
 
-    def _is_total(self, row: Fields, table: Table) -> bool:
-        is_declared = self._options.types.keys() & {"*", table.names[0]}
-        return bool(row.cells and _TOTAL.fullmatch(row.cells[0])) and not is_declared
+    def _may_be_total(self, row: Fields) -> bool:
+        return self._options.total_row != "keep" and not row.malformed and may_be_total(row.cells)
+
+    def _last_row_errors(self, row: Fields, table: Table, first_line: int) -> dict[int, str]:
+        """Return an error under the index of the row's line, if it looks like a row of totals."""
+        if not self._may_be_total(row):
+            return {}
+        if has_total_label(row.cells):
+            reason = "by its label"
+        elif len(row.cells) >= len(table.names) and (column := self._find_sum(first_line + row.start)):
+            reason = f"since it has the sum of the column {excerpt(column)}"
+        else:
+            return {}
+        return {
+            row.start: f"{TOTALS} {reason}: {excerpt(table.delimiter.join(row.cells))}; "
+            'set total_row = "skip" to leave it out, or "keep" to read it as data'
+        }
 
 
 def _is_empty(row: Fields, table: Table) -> bool:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from io import BufferedIOBase
+from itertools import takewhile
 
 from msgspec.structs import replace
 
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
 from streamkeep.connect.connectors.files.reading.csv_parser import CsvParser
+from streamkeep.connect.connectors.files.reading.csv_totals import summed_column
 from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import MAX_ROW_BYTES, Row, UnreadableError
@@ -34,7 +37,9 @@ class TextReader:
         self._progress = progress
         self._encoding = Encoding(stream.read(4), encoding)
         self._parser = (
-            CsvParser(self._encoding, csv, progress.table) if csv else JsonLinesParser(self._encoding)
+            CsvParser(self._encoding, csv, progress.table, partial(self._find_sum, encoding, csv))
+            if csv
+            else JsonLinesParser(self._encoding)
         )
         stream.seek(max(0, progress.position - 4))
         self._previous = stream.read(min(4, progress.position))
@@ -65,6 +70,22 @@ class TextReader:
                 )
         if not rest:
             yield [], replace(self._progress, done=True)
+
+    def _find_sum(self, encoding: str, csv: CsvOptions, line: int) -> str | None:
+        """Read the file again up to its last row, so that no sums need be kept for rows that are not last."""
+        as_text = CsvOptions(
+            delimiter=csv.delimiter,
+            quoting=csv.quoting,
+            header_line=csv.header_line,
+            columns=csv.columns,
+            types={"*": "text"},
+            total_row="keep",
+        )
+        self._stream.seek(0)
+        start = Progress(self._progress.name, self._progress.signature)
+        chunks = TextReader(self._stream, start, encoding, as_text).chunks(settled=True)
+        rows = takewhile(lambda row: row.line <= line, (row for rows, _ in chunks for row in rows))
+        return summed_column(decode(row.value) for row in rows if not row.error)
 
     def _consume(self, lines: list[bytes], *, final: bool) -> tuple[list[Row], int]:
         rows, skipped = self._finish_previous_line(lines[0]) if lines and self._previous else ([], 0)
