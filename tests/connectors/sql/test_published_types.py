@@ -1,13 +1,14 @@
 """The columns that the sink creates have the types that the records publish, without any setting."""
 
 import json
+import re
 from datetime import timedelta
 from decimal import Decimal
 
 import pytest
 
 from streamkeep import Producer
-from streamkeep.connect import testing
+from streamkeep.connect import Refused, testing
 from tests.support import sales
 from tests.support.schema_registry import MockRegistry
 
@@ -99,3 +100,23 @@ async def test_a_renamed_field_keeps_its_column(delivery, target):
         await delivery.run(order(registry, 1, "amount"))
         await delivery.run(order(registry, 2, "total", aliases=["amount"]))
     assert delivery.rows() == [(1, Decimal(5)), (2, Decimal(5))]
+
+
+@POSTGRESQL
+@pytest.mark.parametrize(
+    ("before", "after", "largest"),
+    [
+        (("integer", 9), ("double", 26.5), "26.5"),
+        (("", 9), ("", 26.5), "26.5"),
+        (("integer", 9), ("text", "007"), "9"),
+        (("text", "9"), ("decimal", "100"), "100"),
+        (("date", "2024-03-25"), ("local_timestamp", "2024-03-25T08:00:00"), "2024-03-25 08:00:00"),
+    ],
+)
+async def test_a_changed_type_stops_the_sink_with_advice_that_works(delivery, target, before, after, largest):
+    await copy(delivery, *before)
+    with pytest.raises(Refused, match=r"'v'.*ALTER TABLE") as stop:
+        await copy(delivery, *after, first=1)
+    target.sql(re.search("ALTER TABLE .*?;", str(stop.value))[0])
+    await copy(delivery, *before, first=2)
+    assert target.sql("select max(v)::text, count(*) from items") == [(largest, 3)]

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 import sqlalchemy as sa
 
-from streamkeep.connect import Rejected
-from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
+from streamkeep.connect import Record, Rejected
+from streamkeep.connect.connectors.sql.rows import Column, Converter, Entry, Run, Table, text_of
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.datatypes.ticks import DAY_NS, interval_of
 from streamkeep.datatypes.times import format_of, read_date, read_instant, read_time_of_day
@@ -88,6 +88,12 @@ class Dialect:
 
     def create(self, table: sa.Table) -> None:
         table.create(self._connection)
+
+    def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
+        """Remember for which types the table `name` has got these columns, if the database can."""
+
+    def reject_changed_types(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> None:
+        """Raise Rejected for a record that publishes another type than its column was created for."""
 
     def allow_null_key(self, table: Table) -> Table:
         """Make room for NULL in the key of a table that the sink has created, if the database can."""

@@ -33,6 +33,8 @@ SqlType: TypeAlias = sa.types.TypeEngine[Any]
 MAX_NAME_BYTES = 63
 """The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
 MAX_COLUMNS = 1000
+MADE_FOR = "made_for"
+"""The key in a new column's `info` of the `postgresql_type` that its records publish, if any."""
 
 _POSTGRESQL_SYSTEM_COLUMNS = ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
 _MYSQL_WIDEST_DECIMAL = (65, 30)
@@ -69,6 +71,11 @@ _MYSQL: Mapping[str, SqlType] = {
 _SQLITE: Mapping[str, SqlType] = {**_PORTABLE, "decimal": ExactDecimal()}
 _TYPES = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE, **dict.fromkeys(MYSQL_NAMES, _MYSQL)}
 
+_POSTGRESQL_NAMES = {
+    kind: each.compile(sa.make_url("postgresql://").get_dialect()()).lower()
+    for kind, each in _POSTGRESQL.items()
+}
+
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
@@ -78,7 +85,8 @@ class _Field:
 
     values: list[bytes] = field(default_factory=list)
     """Without the nulls."""
-    published: set[ColumnType] = field(default_factory=set)
+    published: dict[ColumnType, None] = field(default_factory=dict)
+    """In the order of the records."""
     hinted_decimals: int = 0
     """How many of the values are strings that Streams' `to` has marked as decimals."""
     is_in_rows: bool = False
@@ -86,7 +94,7 @@ class _Field:
 
     def add(self, name: str, value: bytes, record: Record, published: Mapping[str, ColumnType]) -> None:
         if name in published:
-            self.published.add(published[name])
+            self.published[published[name]] = None
         if value != NULL:
             self.values.append(value)
             self.is_in_rows = self.is_in_rows or bool(key_columns(record.headers))
@@ -94,10 +102,11 @@ class _Field:
                 self.hinted_decimals += 1
 
     def published_type(self) -> ColumnType:
+        """Return a type for all that were published, or else the first, as if each record had come alone."""
         shape = Shape()
         for each in self.published:
             shape.expect(each)
-        return shape.expected or ANY
+        return next(iter(self.published), ANY) if shape.expected in (None, ANY) else shape.expected
 
 
 def new_columns(
@@ -125,10 +134,19 @@ def new_columns(
     for name in wanted:
         if not _is_column_name(database, name):
             raise Rejected(f"the field {name[:100]!r} cannot be the name of a column")
-    return [
-        sa.Column(name, _sql_type(database, name, each, is_key=name in key), autoincrement=False, quote=True)
-        for name, each in wanted.items()
-    ]
+    return [_column(database, name, each, is_key=name in key) for name, each in wanted.items()]
+
+
+def postgresql_type(column_type: ColumnType) -> str | None:
+    """Return the name of PostgreSQL's type for a published one, or None if that is left to inference."""
+    return _POSTGRESQL_NAMES.get(column_type.kind.removesuffix("_ns"))
+
+
+def _column(database: str, name: str, found: _Field, *, is_key: bool) -> sa.Column[Any]:
+    sql_type = _sql_type(database, name, found, is_key=is_key)
+    # Streams' rows publish the type of each value, which may differ from one row to the next.
+    follows = None if is_key or found.is_in_rows else postgresql_type(found.published_type())
+    return sa.Column(name, sql_type, autoincrement=False, quote=True, info={MADE_FOR: follows})
 
 
 def _is_column_name(database: str, name: str) -> bool:

@@ -3,6 +3,7 @@ types."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -12,7 +13,7 @@ from typing import Any, Literal, NamedTuple, NoReturn, cast
 import psycopg
 import sqlalchemy as sa
 
-from streamkeep.connect import Rejected, Unavailable
+from streamkeep.connect import Record, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.settings import quote, quote_all
 from streamkeep.connect.connectors.sql.dialect import Dialect, binary_of
 from streamkeep.connect.connectors.sql.literals import (
@@ -23,9 +24,11 @@ from streamkeep.connect.connectors.sql.literals import (
     time_literal,
     time_of_day_literal,
 )
+from streamkeep.connect.connectors.sql.new_columns import MADE_FOR, postgresql_type
 from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
-from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
+from streamkeep.connect.connectors.sql.rows import NULL, Column, Converter, Entry, Run, Table, text_of
 from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.datatypes.declarations import ColumnType, published_types
 from streamkeep.datatypes.times import format_of
 
 COPY_FROM_ROWS = 500
@@ -46,7 +49,8 @@ _MONEY_MARK = "select coalesce(substring(1.5::money::text from '1(.)5'), '.')"
 # The LIMIT makes the planner use the index of pg_type.
 _COLUMNS = """
 select attname, outputs, delimiters, attnotnull and not atthasdef and attidentity = '', attgenerated <> '',
-    greatest(atttypmod, modifier), atthasdef or attidentity <> ''
+    greatest(atttypmod, modifier), atthasdef or attidentity <> '', format_type(atttypid, null),
+    coalesce(col_description(attrelid, attnum), '')
 from pg_attribute, lateral (
     with recursive nested as (
         select 0 depth, oid, typtype, typcategory, typbasetype, typelem, typoutput, typdelim, typtypmod
@@ -79,6 +83,11 @@ from pg_index i where indrelid = to_regclass($1) and (indisprimary or (
 ))
 """
 _OWN_KEY = "Created by the SQL sink of Streamkeep, which replaces it at the first NULL key"
+_OWN_COLUMN = "Created by the SQL sink of Streamkeep for values of the type "
+_CONVERTED_BY_VALUE = (["bigint", "numeric"], ["numeric", "bigint"])
+"""Between these, a value either keeps its meaning or is rejected."""
+_INTEGER_OUTPUTS = ("int2out", "int4out", "int8out")
+_FRACTION = re.compile(r"(?P<whole>-?\d+)\.0+|-?\d+(\.\d+)?([eE][-+]?\d+)?|NaN|-?Infinity")
 _COMMENTED_KEY = """
 select conname::text from pg_constraint
 where conrelid = to_regclass($1) and contype = 'p'
@@ -185,15 +194,18 @@ class PostgresDialect(Dialect):
         found = self._cursor.execute(_COLUMNS, [self._qualified(name)]).fetchall()
         columns = {
             column: Column(
-                self._converter_of(format_of(self._time_formats, column), outputs, delimiters),
+                partial(_whole_number, self._change_of_type(name, column, "numeric"))
+                if outputs[0] in _INTEGER_OUTPUTS
+                else self._converter_of(format_of(self._time_formats, column), outputs, delimiters),
                 required,
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
                 postgresql_rounding(outputs[-1], modifier),
                 holds=_HOLDS.get(outputs[0]),
                 has_default=has_default,
+                made_for=(note.removeprefix(_OWN_COLUMN), kind) if note.startswith(_OWN_COLUMN) else (),
             )
-            for column, outputs, delimiters, required, generated, modifier, has_default in found
+            for column, outputs, delimiters, required, generated, modifier, has_default, kind, note in found
         }
         if not found:
             return None
@@ -213,6 +225,40 @@ class PostgresDialect(Dialect):
         target = self._qualified(table.name)
         for name in self._texts(_COMMENTED_KEY, target, ""):
             self._cursor.execute(f"comment on constraint {quote(name)} on {target} is '{_OWN_KEY}'")
+
+    def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
+        for column in columns:
+            if kind := column.info[MADE_FOR]:
+                target = f"{self._qualified(name)}.{quote(column.name)}"
+                self._cursor.execute(f"comment on column {target} is '{_OWN_COLUMN}{kind}'")
+
+    def reject_changed_types(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> None:
+        """The server would often convert such a value without an error, as from a timestamp to a date.
+
+        The first type stays acceptable after the column is altered, because partitions may lag.
+        """
+        if not any(each.made_for for each in table.columns.values()):
+            return
+        previous, changed = None, dict[str, str]()
+        for position, _, fields in entries:
+            if not fields or (published := published_types(records[position].headers)) is None:
+                continue
+            if published is not previous:
+                previous, changed = published, _changed_types(table, published)
+            for field, kind in changed.items():
+                if fields.get(field, NULL) != NULL:
+                    name = table.column_of(field) or field
+                    raise Rejected(
+                        f"the field {field!r} is now of the type {kind}, but its column in the table "
+                        f"{table.name} is {table.columns[name].made_for[-1]}; to change the column, run: "
+                        f"{self._change_of_type(table.name, name, kind)}",
+                        position,
+                    )
+
+    def _change_of_type(self, table: str, column: str, kind: str) -> str:
+        name = quote(column)
+        value = f"to_jsonb({name})" if kind == "jsonb" else f"{name}::{kind}"
+        return f"ALTER TABLE {self._qualified(table)} ALTER {name} TYPE {kind} USING {value};"
 
     def allow_null_key(self, table: Table) -> Table:
         target, has_unique_nulls = self._qualified(table.name), self._driver.info.server_version >= 150_000
@@ -389,6 +435,26 @@ class PostgresDialect(Dialect):
 
     def _texts(self, query: str, *parameters: object) -> list[str]:
         return [text for (text,) in self._cursor.execute(query, parameters)]
+
+
+def _whole_number(widening: str, value: bytes) -> str:
+    """Reject a fraction here, because the server's error would not name the column."""
+    if (text := text_of(value)).lstrip("-").isdigit() or not (found := _FRACTION.fullmatch(text)):
+        return text
+    if found["whole"]:
+        return found["whole"]
+    raise ValueError(f"{text[:100]} is not an integer; to store such numbers, run: {widening}")
+
+
+def _changed_types(table: Table, published: ColumnType) -> dict[str, str]:
+    """Return the SQL type of each field whose column the sink has created for another."""
+    changed = {}
+    for field, column_type in published.members.items():
+        made_for = table.columns[name].made_for if (name := table.column_of(field)) else ()
+        kind = postgresql_type(column_type)
+        if made_for and kind and kind not in made_for and [made_for[-1], kind] not in _CONVERTED_BY_VALUE:
+            changed[field] = kind
+    return changed
 
 
 def _method(table: Table, traits: _Traits, run: Run) -> Literal["pipeline", "copy", "counted", "row by row"]:

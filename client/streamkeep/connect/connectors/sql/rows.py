@@ -45,6 +45,8 @@ class Column(NamedTuple):
     """Which strings the column is for, if it is known to be for only one kind."""
     has_default: bool = False
     """Whether the database has a value of its own for a new row that lacks the column."""
+    made_for: tuple[str, ...] = ()
+    """If the sink has created the column for a published type: that SQL type, and then its present one."""
 
 
 @dataclass(frozen=True)

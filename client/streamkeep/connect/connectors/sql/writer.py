@@ -238,6 +238,7 @@ class Writer:
             _require(dialect.missing_for_deletes(table))
         if self._settings.schema_registry:
             reject_confused_strings(table, entries, records)
+        dialect.reject_changed_types(table, entries, records)
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         if entries and are_rows([records[entries[0].position]]):
@@ -382,6 +383,7 @@ class Writer:
                 _add_columns(connection, settings.schema, table, columns)
             else:
                 dialect.create(_new_table(settings.schema, name, key, columns))
+        dialect.note_new_columns(name, columns)
         return True
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
