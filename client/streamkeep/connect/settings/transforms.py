@@ -24,7 +24,9 @@ from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
 from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
+from streamkeep.datatypes.inference import is_typed_text, type_of
 from streamkeep.datatypes.times import check_formats, format_of, iso_text, read_date, read_instant
+from streamkeep.datatypes.values import decode
 from streamkeep_common.settings.moments import TimeError
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
@@ -275,11 +277,41 @@ def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Re
 
 
 def _results(transform: Transform, record: Record) -> list[Record]:
-    if not isinstance(record, DecodedRecord) or isinstance(transform, _RowTransform | Route):
+    if isinstance(transform, _RowTransform | Route):
         return _as_records(transform(record.copy()))
     results = _as_records(transform(Record.copy(record)))  # A user's function gets a plain record.
+    if record.headers:
+        for each in results:
+            _drop_outdated_types(record, each)
+    if not isinstance(record, DecodedRecord):
+        return results
     changes = record.value_changes._replace(is_final=True)
     return [DecodedRecord.of(each, record.key_changes, changes) for each in results]
+
+
+def _drop_outdated_types(before: Record, after: Record) -> None:
+    """Stop publishing the types of the fields that a user's function has given another kind of value.
+
+    Sinks would otherwise reject those values, as when a number is replaced by its hash.
+    """
+    if not isinstance(after.value, bytes) or after.value == before.value:
+        return
+    if not (published := published_types(before.headers)) or published_types(after.headers) != published:
+        return
+    try:
+        old, new = _ROW.decode(before.value or b""), _ROW.decode(after.value)
+        changed = (name for name, each in new.items() if name in old and each not in (old[name], _NULL))
+        outdated = {name for name in changed if _look_of(new[name]) != _look_of(old[name])}
+    except (ValueError, RecursionError):  # It is no JSON object, and so has no fields.
+        return
+    if outdated:
+        header = types_header({it: each for it, each in published.members.items() if it not in outdated})
+        after.headers = [header if each[0] == TYPES_HEADER else each for each in after.headers]
+
+
+def _look_of(text: Raw) -> tuple[ColumnType, bool]:
+    value = decode(bytes(text))
+    return type_of(value), isinstance(value, str) and is_typed_text(value)
 
 
 def _as_records(result: Record | Iterable[Record] | None) -> list[Record]:
