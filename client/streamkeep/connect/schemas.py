@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from streamkeep.connect.connector import PlannedSink, Secret
 from streamkeep.connect.context import Context
@@ -47,6 +47,9 @@ class RegistrySettings:
     """A bearer token for the registry, instead of a user."""
     schema_registry_ca_file: str | None = None
     """CA certificates to trust for the registry instead of the system's."""
+
+    traces_schemas: ClassVar[bool] = False
+    """Whether the sink needs each record's type, and all the names that its fields have had."""
 
 
 SchemaVersions = Mapping[str, Mapping[str, int]]
@@ -205,6 +208,7 @@ def schema_decoder(
             sink.schema_registry,
             traced_names=hidden,
             learns_origins=learns_origins,
+            traces_all=sink.traces_schemas,
             **access,
             timeout_ms=TIMEOUT_MS,
             plain_unions=sink.schema_registry_plain_unions,

@@ -87,7 +87,8 @@ class Conversion:
     A declared type also takes numbers in quotes and every time that `times.py` reads, and a declared double
     rounds. Any other type takes only values that it holds exactly. `on_unknown` is called with the path of
     each member that a struct lacks; without it, such a member is an error. `on_zoneless` is called for
-    each time without a zone that a timestamp takes to be in UTC.
+    each time without a zone that a timestamp takes to be in UTC. With `counts_months`, an interval
+    becomes microseconds like a duration, with 30 days to the month.
     """
 
     origin: Origin
@@ -95,6 +96,7 @@ class Conversion:
     truncates_times: bool = False
     on_unknown: Callable[[str], None] | None = None
     on_zoneless: Callable[[], None] | None = None
+    counts_months: bool = False
 
     def to(self, column_type: ColumnType, path: str = "") -> Converter:
         """Return a function that converts a non-null value, or raises one of CONVERSION_ERRORS."""
@@ -108,6 +110,8 @@ class Conversion:
             return partial(self._time, kind.removesuffix("_ns"), 1 if kind.endswith("_ns") else 1_000)
         if kind == "uuid" and self.origin == "inferred":
             return _exact_uuid
+        if kind == "interval" and self.counts_months:
+            return _interval_length
         return (_DECLARED if is_declared else _EXACT)[kind]
 
     def _nested(self, column_type: ColumnType, path: str) -> Converter:
@@ -293,7 +297,17 @@ def _interval(value: Any) -> tuple[int, int, int]:
 def _duration(value: Any) -> int:
     if (parts := interval_of(value)) is None or parts[0]:
         raise ValueError("not an ISO 8601 duration without years and months")
-    microseconds, rest = divmod(parts[1] * DAY_NS + parts[2], 1_000)
+    return _microseconds(parts[1] * DAY_NS + parts[2])
+
+
+def _interval_length(value: Any) -> int:
+    """Count a month as 30 days, as PostgreSQL and DuckDB do when they compare intervals."""
+    months, days, nanoseconds = _interval(value)
+    return _microseconds((30 * months + days) * DAY_NS + nanoseconds)
+
+
+def _microseconds(nanoseconds: int) -> int:
+    microseconds, rest = divmod(nanoseconds, 1_000)
     if rest or abs(microseconds) >= 2**63:
         raise ValueError("the duration is too long, or more precise than a microsecond")
     return microseconds

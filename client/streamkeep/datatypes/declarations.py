@@ -85,11 +85,11 @@ def struct_type(members: Mapping[str, ColumnType]) -> ColumnType:
     return ColumnType("struct", children=tuple(members.values()), names=tuple(members))
 
 
-def parse_type(text: str) -> ColumnType:
+def parse_type(text: str, *, is_published: bool = False) -> ColumnType:
     """Parse a type such as `integer` or `list<decimal(10,2)>`. Raises ValueError."""
     if not isinstance(text, str):
         raise ValueError(f"columns: a type is given by its name, such as 'integer', not as {text!r}")
-    parser = _Parser(text, is_published=False)
+    parser = _Parser(text, is_published=is_published)
     column_type = parser.column_type()
     if text[parser.at :].strip():
         parser.refuse(0)

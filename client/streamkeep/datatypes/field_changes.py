@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
+
+FieldPath = tuple[str, ...]
+"""The names of a column and of the members that lead to a part of it. Items have the path of their list."""
 
 
 class FieldChanges(NamedTuple):
@@ -21,10 +24,16 @@ class FieldChanges(NamedTuple):
     """Whether a user's function has seen the value. It may have looked for a field in vain to remove it, so a
     sink must not return the field to an earlier name or place.
     """
+    record_type: str = ""
+    """The name of the type that the value was written as. Only sinks that trace schemas get it."""
+    nested_aliases: Callable[[FieldPath], Sequence[str]] | None = None
+    """Returns the other names that a nested field has had. Only sinks that trace schemas get it."""
 
     def renamed(self, names: Mapping[str, str]) -> FieldChanges:
         """Return the changes after a user has given fields these new names, which replace earlier ones."""
+        nested, earlier = self.nested_aliases, {new: old for old, new in names.items()}
         return self._replace(
+            nested_aliases=nested and (lambda path: nested((earlier.get(path[0], path[0]), *path[1:]))),
             aliases={name: each for name, each in self.aliases.items() if name not in names},
             written_as={name: each for name, each in self.written_as.items() if name not in names},
             added=[names.get(name, name) for name in self.added],

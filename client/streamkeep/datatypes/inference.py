@@ -7,12 +7,13 @@ or another program can have written them, and then the type is inferred.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from copy import copy, deepcopy
 from datetime import timedelta
 from decimal import Decimal
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any
 from uuid import UUID
 
 from streamkeep.datatypes.columns import NON_FINITE, common_type, kind_of
@@ -92,26 +93,8 @@ _FAMILIES = {
     **{"list": "lists", "object": "objects", "too deep": "nested values"},
 }
 """The kinds of values that can share a column type. All others are "strings"."""
-
-FieldPath = tuple[str, ...]
-"""The names of a column and of the members that lead to a part of it. Items have the path of their list."""
-
-
-class Decimals(NamedTuple):
-    """What the values of a decimal field need."""
-
-    declared: ColumnType | None
-    """Their type, if its scale does not depend on the values."""
-    whole_digits: int
-    places: int
-    """The most places without trailing zeros."""
-
-    def fit(self, decimal: ColumnType) -> bool:
-        precision, scale = decimal.size or (0, 0)
-        return self.places <= scale and self.whole_digits <= precision - scale
-
-
-DecimalChoice = Callable[[FieldPath, Decimals], ColumnType]
+_JSON_KINDS = {str: _STRINGS, int: _NUMBERS, bool: {"boolean"}, list: {"list"}, dict: {"object"}}
+"""The kinds of the values of each JSON type. `int` stands for all numbers."""
 
 
 class Shape:
@@ -125,6 +108,7 @@ class Shape:
         """The shape of each field of the values that are objects."""
         self._is_basic, self._depth = is_basic, depth
         self._kinds: set[str] = set()
+        self._counts: Counter[type] = Counter()
         self._plain_texts: set[str] = set()
         self._items: Shape | None = None
         self._expected: ColumnType | None = None
@@ -169,6 +153,7 @@ class Shape:
             by_type[type(value)].append(value)
         by_type.pop(type(None), None)
         for python_type, alike in by_type.items():
+            self._counts[int if python_type is Decimal else python_type] += len(alike)
             if python_type in _SIMPLE_KINDS:
                 self._kinds.add(_SIMPLE_KINDS[python_type])
             elif python_type in (int, Decimal):
@@ -199,24 +184,50 @@ class Shape:
         """Return the type for these values. It is NULL if nothing is known of them."""
         return self._exact_type() or TEXT
 
-    def with_decimals(self, column_type: ColumnType, choose: DecimalChoice, path: FieldPath) -> ColumnType:
-        """Return the type for these values with each decimal part replaced by what `choose` returns."""
-        if column_type.kind == "struct":
-            members = column_type.members.items()
-            return struct_type(
-                {
-                    name: self.members[name].with_decimals(each, choose, (*path, name))
-                    for name, each in members
-                }
-            )
-        if column_type.children:
-            item = self.item_shape().with_decimals(column_type.children[-1], choose, path)
-            return column_type._replace(children=(*column_type.children[:-1], item))
-        if column_type.kind != "decimal":
-            return column_type
-        are_integers = (self._expected or ANY).kind in ("any", "integer") and not self._scale
-        declared = column_type if column_type == self._expected or are_integers else None
-        return choose(path, Decimals(declared, self._whole_digits, self._places))
+    def usual_type(self, preferred: ColumnType) -> ColumnType:
+        """Return the type that is inferred from the JSON values without the odd ones. Times have
+        microseconds, and the parts of a list or a struct are left open.
+
+        The usual values are those that are like the type `preferred`, or else the most frequent.
+        """
+        usual = copy(self)
+        usual._needs_nanoseconds = False
+        if self.is_mixture:
+            liked = _HOLDS.get(preferred.kind.removesuffix("_ns"), set()) & self._kinds - {"non-finite"}
+            json_type = max(self._counts, key=lambda it: (bool(liked & _JSON_KINDS[it]), self._counts[it]))
+            usual._kinds = self._kinds & _JSON_KINDS[json_type]
+        if "too deep" in self._kinds:
+            return JSON
+        if usual._kinds in ({"list"}, {"object"}):
+            return list_type(ANY) if "list" in usual._kinds else ColumnType("struct")
+        return usual._inferred() or TEXT
+
+    @property
+    def is_mixture(self) -> bool:
+        """Whether the values have several JSON types. Numbers may have "NaN" and infinities among them."""
+        return len(self._counts) > 1 and not self._kinds <= _NUMBERS | {"non-finite"}
+
+    @property
+    def has_large_integers(self) -> bool:
+        """Whether a double may not hold every integer among the values."""
+        return "long" in self._kinds or ("quoted integer" in self._kinds and self._whole_digits > 15)
+
+    def surely_fits(self, column_type: ColumnType) -> bool:
+        """Return whether it is known without converting them that all the JSON values fit a type."""
+        if column_type == TEXT:
+            return self._counts.keys() <= {str}
+        is_plain = column_type.kind in ("integer", "double", "boolean")
+        return not self._kinds or (
+            is_plain and self._kinds <= _HOLDS[column_type.kind] and str not in self._counts
+        )
+
+    def with_hint(self, hint: ColumnType | None) -> Shape:
+        """Return a shape that expects the hinted type, if no other is known and the values fit it."""
+        if hint is None or self.is_known:
+            return self
+        hinted = deepcopy(self)
+        hinted.expect(hint)
+        return hinted if hinted._fitted(hint) else self
 
     def text_holds(self) -> tuple[str, ColumnType | None] | None:
         """For a text column whose values all look like "integers", "numbers", "times" or "durations", return

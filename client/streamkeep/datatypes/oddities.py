@@ -20,7 +20,8 @@ from streamkeep.datatypes.declarations import (
     map_type,
     struct_type,
 )
-from streamkeep.datatypes.inference import FieldPath, Shape, type_of
+from streamkeep.datatypes.field_changes import FieldPath
+from streamkeep.datatypes.inference import Shape, type_of
 from streamkeep.datatypes.values import excerpt
 
 

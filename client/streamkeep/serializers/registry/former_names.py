@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
-from functools import cache
-from typing import Any
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import cache, partial
+from typing import Any, NamedTuple
 
-from streamkeep.datatypes.field_changes import FieldChanges
+from streamkeep._schema_formats.avro.types import Type
+from streamkeep.datatypes.field_changes import FieldChanges, FieldPath
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.history import Reader
 
@@ -35,6 +36,74 @@ def tracing(reader: Reader, own: Any, versions: Sequence[Any], names: Collection
         return found._replace(aliases={**found.aliases, **more}) if more else found
 
     return reader._replace(changes=changes) if len(versions) > 1 else reader
+
+
+def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
+    """Return a reader for the format `own` that reports all the other names that each field has had."""
+
+    @cache
+    def names_in(type_name: str) -> tuple[dict[str, list[str]], Callable[[FieldPath], Sequence[str]]]:
+        if isinstance(own, AvroFormat):
+            records = [each for version in versions for each in _avro_records(version.type)]
+            names = _linked(type_name, [{each.name, *each.aliases} for each in records])
+            is_union = own.type.kind == "union"
+            fields = [
+                it for each in records if each.name in names or not is_union for it in _avro_fields(each)
+            ]
+        else:
+            messages = filter(None, (each.message_named(type_name) for each in versions))
+            fields = [it for each in messages for it in _protobuf_fields(each)]
+        aliases = {it.name: others for it in fields if (others := _other_names(fields, (it.name,)))}
+        return aliases, cache(partial(_other_names, fields))
+
+    def changes(payload: bytes) -> FieldChanges:
+        found, (traced, nested) = reader.changes(payload), names_in(reader.type_name(payload))
+        return found._replace(aliases={**found.aliases, **traced}, nested_aliases=nested)
+
+    return reader._replace(changes=changes) if len(versions) > 1 else reader
+
+
+class _Field(NamedTuple):
+    """A field in one version of a schema."""
+
+    name: str
+    marks: set[str]
+    """What identifies it in other versions: its name and aliases in Avro, and its number in Protobuf."""
+    inner: Callable[[], list[_Field]]
+
+
+def _other_names(fields: list[_Field], path: FieldPath) -> list[str]:
+    """Return the other names of the field at a path, given the top-level fields of all versions."""
+    for name in path:
+        # A name may have passed from one field to another. It then means the latest.
+        own = next((each.marks for each in reversed(fields) if each.name == name), set())
+        marks = _linked(min(own), [each.marks for each in fields]) if own else own
+        same = [each for each in fields if each.marks & marks]
+        fields = [inner for each in same for inner in each.inner()]
+    aliases = sorted(mark for mark in marks if not mark.isdecimal())
+    return [each for each in dict.fromkeys([*(it.name for it in same), *aliases]) if each != path[-1]]
+
+
+def _avro_records(schema: Type) -> list[Type]:
+    """Return the records that a type is, or has as its branches, items or values."""
+    return (
+        [schema] if schema.kind == "record" else [it for each in schema.members for it in _avro_records(each)]
+    )
+
+
+def _avro_fields(schema: Type) -> list[_Field]:
+    return [
+        _Field(name, {name, *(set(field.aliases) - record.fields.keys())}, partial(_avro_fields, field.type))
+        for record in _avro_records(schema)
+        for name, field in record.fields.items()
+    ]
+
+
+def _protobuf_fields(message: Any) -> list[_Field]:
+    if message is not None and message.GetOptions().map_entry:
+        message = message.fields_by_number[2].message_type
+    fields = message.fields if message is not None else ()
+    return [_Field(it.name, {str(it.number)}, partial(_protobuf_fields, it.message_type)) for it in fields]
 
 
 def _avro_names(versions: Sequence[Any]) -> Iterator[set[str]]:

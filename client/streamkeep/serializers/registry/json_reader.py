@@ -14,14 +14,14 @@ from google.protobuf.message import Message
 
 from streamkeep.datatypes.branches import Branch, with_names
 from streamkeep.datatypes.declarations import ColumnType
-from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
+from streamkeep.datatypes.field_changes import FieldChanges
 from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
 from streamkeep.datatypes.values import compact, with_quoted_floats
 from streamkeep.serializers import SchemaRegistryError, SchemaRegistryUnavailableError
 from streamkeep.serializers.registry.checking import AvroChecker, check_message
 from streamkeep.serializers.registry.client import Schema
 from streamkeep.serializers.registry.formats import JsonFormat
-from streamkeep.serializers.registry.former_names import tracing
+from streamkeep.serializers.registry.former_names import tracing, tracing_all
 from streamkeep.serializers.registry.history import History, Reader
 from streamkeep.serializers.registry.serializer import (
     MAX_LOOKUPS,
@@ -50,16 +50,24 @@ class JsonReader(RegistrySerializer):
     """Unlike `JsonView`, it raises ValueError for data that it cannot decode, and never waits out an outage.
 
     A failure of the registry raises SchemaRegistryError. Each of `traced_names` is reported as an alias of
-    the field that has had it in any version of the subject.
+    the field that has had it in any version of the subject. With `traces_all`, every name is, also of
+    nested fields, and so is the name of each record's type.
     """
 
     def __init__(
-        self, url: str, *, traced_names: Collection[str] = (), learns_origins: bool = False, **access: Any
+        self,
+        url: str,
+        *,
+        traced_names: Collection[str] = (),
+        learns_origins: bool = False,
+        traces_all: bool = False,
+        **access: Any,
     ) -> None:
         super().__init__(url, **access)
         self._validators: dict[int, JsonFormat | AvroChecker] = {}
         self._traced_names = traced_names
         self._learns_origins = learns_origins
+        self._traces_all = traces_all
         self._versions: dict[tuple[str, int], Any] = {}
         self._origins: dict[int, tuple[tuple[str, ...], Callable[[bytes], str]]] = {}
         """The subjects of each schema, and a function that returns the record name of a payload."""
@@ -120,7 +128,7 @@ class JsonReader(RegistrySerializer):
 
     def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
         reader = super()._follow(history, schema_id, schema)
-        if not self._traced_names:
+        if not (self._traced_names or self._traces_all):
             return reader
         own = self._compile_for_reading(schema_id, schema)
         forms = []
@@ -129,7 +137,10 @@ class JsonReader(RegistrySerializer):
                 for number in self._client.version_numbers(subject, deleted=True):
                     with _warning_of_refusal(subject):
                         forms.append(self._format_of(subject, number))
-        return tracing(reader, own, [each for each in forms if type(each) is type(own)], self._traced_names)
+        versions = [each for each in forms if type(each) is type(own)]
+        if self._traces_all:
+            reader = tracing_all(reader, own, versions)
+        return tracing(reader, own, versions, self._traced_names) if self._traced_names else reader
 
     def _format_of(self, subject: str, number: int) -> Any:
         """Return the format of an Avro or a Protobuf version, or None for a JSON Schema. It blocks."""
@@ -142,10 +153,13 @@ class JsonReader(RegistrySerializer):
 
     def to_json(self, data: bytes) -> DecodedJson:
         reader, payload = self._reader(data), data[PREFIX_BYTES:]
+        name = reader.type_name(payload)[:_MAX_NAME] if self._traces_all else ""
         if reader.json_type is not None:
-            return DecodedJson(reader.json_type, compact(payload), NO_CHANGES)
+            return DecodedJson(reader.json_type, compact(payload), FieldChanges(record_type=name))
         column_type, value = reader.typed(payload)
         value, changes = self._as_wanted(value), reader.changes(payload)
+        if name:
+            changes = changes._replace(record_type=name)
         if isinstance(value, Branch) and value.has_lookalike:
             changes = changes._replace(wrapper=value.avro_branch)
         text = _encode(value := with_names(value))
@@ -176,9 +190,7 @@ def _warning_of_refusal(subject: str) -> Iterator[None]:
     except SchemaRegistryUnavailableError:
         raise
     except SchemaRegistryError as error:
-        log.warning(
-            "masked or dropped fields may have other names in the subject %r: %s", subject, error.message
-        )
+        log.warning("fields may have had other names in the subject %r: %s", subject, error.message)
 
 
 def _time_text(value: object) -> str:

@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 from obstore.exceptions import AlreadyExistsError, BaseError
 
 from streamkeep.connect import Secret, Unavailable
-from streamkeep.connect.connectors.files.writing.destination import Destination, Listed
+from streamkeep.connect.connectors.files.writing.destination import Destination, Listed, has_extension
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.partitioned_sink import PartitionedSink
 from streamkeep_common.seams.buckets.causes import cause_of
@@ -100,22 +100,25 @@ class Bucket:
         listing = await self._request("list", lambda: self._store.list_with_delimiter(folder))
         return [each["path"].rpartition("/")[2] for each in listing["objects"]]
 
-    async def parquet_files(self, folder: str, limit: int) -> list[Listed]:
-        """Return up to `limit` of the Parquet files in a folder and below it."""
+    async def files_below(self, folder: str, extension: str, limit: int | None = None) -> list[Listed]:
+        """Return up to `limit` of the objects with an extension in a folder and below it."""
 
         def listing() -> list[Listed]:
             objects = chain.from_iterable(self._store.list(folder))
-            files = islice((each for each in objects if each["path"].endswith(".parquet")), limit)
+            files = islice((each for each in objects if has_extension(each["path"], extension)), limit)
             return [Listed(each["last_modified"].timestamp(), each["path"], each["size"]) for each in files]
 
         return await self._request("list", listing)
 
-    async def read_end(self, file: Listed, size: int) -> bytes:
-        """Return the last `size` bytes of an object."""
-        start = max(0, file.size - size)
-        return await self._request(
-            "read from", lambda: bytes(self._store.get_range(file.name, start=start, end=file.size))
-        )
+    async def read(self, name: str, part: range | None = None) -> bytes:
+        """Return an object's bytes, or a part of them."""
+
+        def get() -> bytes:
+            if part is None:
+                return bytes(self._store.get(name).bytes())
+            return bytes(self._store.get_range(name, start=part.start, end=part.stop))
+
+        return await self._request("read from", get)
 
     async def _request(self, action: str, request: Callable[[], T]) -> T:
         # The library's asynchronous calls abort the process if the interpreter exits as one completes, and

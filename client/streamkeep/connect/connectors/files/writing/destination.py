@@ -23,13 +23,17 @@ class Destination(Protocol):
         """Raise if the destination cannot be used."""
 
     async def create(self, name: str, data: bytes) -> None:
-        """Write a file atomically and durably, unless it exists."""
+        """Write a file atomically and durably, unless it exists. Of several attempts, the first counts."""
 
     async def names_in(self, folder: str) -> list[str]:
         """Return the names of the files in a folder, which need not exist."""
 
-    async def parquet_files(self, folder: str, limit: int) -> list[Listed]:
-        """Return up to `limit` of the Parquet files in a folder and its subfolders."""
+    async def files_below(self, folder: str, extension: str, limit: int | None = None) -> list[Listed]:
+        """Return up to `limit` of the files in a folder and its subfolders that `has_extension` accepts."""
 
-    async def read_end(self, file: Listed, size: int) -> bytes:
-        """Return the last `size` bytes of a file, or all of a shorter one."""
+    async def read(self, name: str, part: range | None = None) -> bytes:
+        """Return a file's bytes, or a part of them, which must not reach beyond its end."""
+
+
+def has_extension(name: str, extension: str) -> bool:
+    return name.removesuffix(".gz").endswith(extension)

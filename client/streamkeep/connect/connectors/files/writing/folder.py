@@ -10,12 +10,12 @@ from itertools import islice
 from pathlib import Path
 
 from streamkeep.connect import Refused
-from streamkeep.connect.connectors.files.writing.destination import Listed
+from streamkeep.connect.connectors.files.writing.destination import Listed, has_extension
 from streamkeep_common.platforms import flush_directory, flush_file
 
 
 class Folder:
-    """Writes files to a local folder atomically. Each is written in `.staging`, flushed and then renamed, so
+    """Writes files to a local folder atomically. Each is written in `.staging`, flushed and then linked, so
     readers never see a partial file."""
 
     def __init__(self, path: str) -> None:
@@ -43,14 +43,19 @@ class Folder:
         except FileNotFoundError:
             return []
 
-    async def parquet_files(self, folder: str, limit: int) -> list[Listed]:
-        """Return up to `limit` of the Parquet files in a subfolder and below it."""
-        paths = islice(filter(Path.is_file, (self.root / folder).rglob("*.parquet")), limit)
-        return await asyncio.to_thread(lambda: list(map(self._listed, paths)))
+    async def files_below(self, folder: str, extension: str, limit: int | None = None) -> list[Listed]:
+        """Return up to `limit` of the files with an extension in a subfolder and below it."""
 
-    async def read_end(self, file: Listed, size: int) -> bytes:
-        """Return the last `size` bytes of a file."""
-        return await asyncio.to_thread(_read, self.root / file.name, max(0, file.size - size), size)
+        def listing() -> list[Listed]:
+            paths = (self.root / folder).rglob(f"*{extension}*")
+            files = (each for each in paths if has_extension(each.name, extension) and each.is_file())
+            return list(map(self._listed, islice(files, limit)))
+
+        return await asyncio.to_thread(listing)
+
+    async def read(self, name: str, part: range | None = None) -> bytes:
+        """Return a file's bytes, or a part of them."""
+        return await asyncio.to_thread(_read, self.root / name, part)
 
     def _listed(self, path: Path) -> Listed:
         status = path.stat()
@@ -66,7 +71,7 @@ class Folder:
                 # A previous owner of the partition may still be writing, so each attempt has its own name.
                 temporary = staging / f"{path.name}.{secrets.token_hex(8)}.tmp"
                 _write(temporary, data)
-                temporary.replace(path)
+                _publish(temporary, path)
         finally:
             for leftover in staging.iterdir():
                 if leftover.name.startswith(path.name):
@@ -76,6 +81,15 @@ class Folder:
                 flush_directory(folder)
 
 
+def _publish(temporary: Path, path: Path) -> None:
+    """Give a file its name. Unlike a rename, a link never replaces what another task has just published."""
+    try:
+        path.hardlink_to(temporary)
+    except OSError:
+        if not path.exists():  # Some file systems have no links.
+            temporary.replace(path)
+
+
 def _write(path: Path, data: bytes) -> None:
     with open(path, "xb") as file:
         file.write(data)
@@ -83,7 +97,9 @@ def _write(path: Path, data: bytes) -> None:
         flush_file(file.fileno())
 
 
-def _read(path: Path, start: int, size: int) -> bytes:
+def _read(path: Path, part: range | None) -> bytes:
     with open(path, "rb") as file:
-        file.seek(start)
-        return file.read(size)
+        if part is None:
+            return file.read()
+        file.seek(part.start)
+        return file.read(len(part))

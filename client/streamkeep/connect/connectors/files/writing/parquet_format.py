@@ -1,49 +1,52 @@
-"""Encodes rows as a Parquet file, and reads the types of one. No I/O."""
+"""Encodes records as a Parquet file, and reads the types of one. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
+from types import NoneType
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from streamkeep.connect import Record
+from streamkeep.connect.connectors.files.writing.layout import Column
+from streamkeep.connect.connectors.files.writing.rows import CHUNK_ROWS, Rows, chunks_of
 from streamkeep.datatypes.arrow_values import arrow_array, arrow_type, column_types
-from streamkeep.datatypes.columns import converter
-from streamkeep.datatypes.declarations import NULL, ColumnType, parse_type
-from streamkeep.datatypes.times import TimeFormats, format_of
+from streamkeep.datatypes.declarations import ColumnType
 
-_FOLDER_DECIMALS = b"streamkeep.decimals"
-"""The metadata key of a file whose decimal types were chosen for its whole folder."""
-_DECODED_ROWS = 1_000
 _ROW_GROUP_CELLS = 4_000_000
 """The maximum number of cells (rows times columns) in a Parquet row group. The limit counts cells rather than
 the records' bytes, because nulls take memory too.
 """
+_UNCONVERTED = {"text": str, "integer": int, "boolean": bool}
+"""The Python type whose values Arrow takes as they are, for each kind of column that has one."""
 
 
 def parquet_file(
-    rows: Iterator[dict[str, Any]],
-    columns: Mapping[str, ColumnType | str],
-    compression: str,
-    time_formats: TimeFormats = None,
+    records: Sequence[Record], columns: Mapping[str, Column], rows: Rows, compression: str
 ) -> bytes:
-    """Return the bytes of a Parquet file with these rows, whose values must fit the types in `columns`."""
-    types = parsed_types(columns)
+    """Return the bytes of a Parquet file with these records, whose values must fit `columns`."""
+    types = {name: _as_stored(each.column_type) for name, each in columns.items()} | rows.metadata
     schema = pa.schema({name: arrow_type(column_type) for name, column_type in types.items()})
-    batches = _batches(rows, types, schema, time_formats)
-    batches_per_group = max(1, _ROW_GROUP_CELLS // (len(columns) * _DECODED_ROWS))
+
+    def batches() -> Iterator[pa.RecordBatch]:
+        for _, chunk in chunks_of(records):
+            values = {
+                name: _converted(it, columns[name]) for name, it in rows.columns(chunk, columns).items()
+            }
+            values |= rows.metadata_columns(chunk)
+            yield pa.record_batch(
+                [arrow_array(values[name], it) for name, it in types.items()], schema=schema
+            )
+
+    remaining, batches_per_group = batches(), max(1, _ROW_GROUP_CELLS // (len(types) * CHUNK_ROWS))
     output = pa.BufferOutputStream()
     with pq.ParquetWriter(output, schema, compression=compression, write_page_checksum=True) as writer:
-        while group := list(islice(batches, batches_per_group)):
+        while group := list(islice(remaining, batches_per_group)):
             writer.write_table(pa.Table.from_batches(group))
-        writer.add_key_value_metadata({_FOLDER_DECIMALS: b"folder"})
     return bytes(output.getvalue())
-
-
-def parsed_types(columns: Mapping[str, ColumnType | str]) -> dict[str, ColumnType]:
-    return {name: _parsed(each) for name, each in columns.items()}
 
 
 def footer_size(end: bytes) -> int:
@@ -51,35 +54,34 @@ def footer_size(end: bytes) -> int:
     return int.from_bytes(end[-8:-4], "little") + 8
 
 
-def read_footer(end: bytes) -> tuple[dict[str, ColumnType], bool]:
-    """Return a file's types, and whether its decimals' scales may be its own. Raises ValueError."""
+def read_footer(end: bytes) -> tuple[dict[str, ColumnType], list[str]]:
+    """Return a file's types, and its columns with an integer that a double would round. Raises ValueError."""
     try:
         file = pq.ParquetFile(pa.BufferReader(end))
-        return column_types(file.schema_arrow), _FOLDER_DECIMALS not in (file.metadata.metadata or {})
+        types = column_types(file.schema_arrow)
     except (pa.ArrowException, OSError) as error:
         raise ValueError(str(error)) from None
+    groups = map(file.metadata.row_group, range(file.metadata.num_row_groups))
+    chunks = (group.column(index) for group in groups for index in range(group.num_columns))
+    integers = {name for name, each in types.items() if each.kind == "integer"}
+    return types, [
+        it.path_in_schema for it in chunks if it.path_in_schema in integers and _is_large(it.statistics)
+    ]
 
 
-def _batches(
-    rows: Iterator[dict[str, Any]],
-    columns: Mapping[str, ColumnType],
-    schema: pa.Schema,
-    time_formats: TimeFormats,
-) -> Iterator[pa.RecordBatch]:
-    while chunk := list(islice(rows, _DECODED_ROWS)):
-        arrays = [
-            _array([row.get(name) for row in chunk], column_type, format_of(time_formats, name))
-            for name, column_type in columns.items()
-        ]
-        yield pa.record_batch(arrays, schema=schema)
+def _is_large(statistics: pq.Statistics | None) -> bool:
+    return bool(statistics and statistics.has_min_max and max(-statistics.min, statistics.max) > 2**53)
 
 
-def _parsed(column_type: ColumnType | str) -> ColumnType:
-    if not isinstance(column_type, str):
-        return column_type
-    return NULL if column_type == "null" else parse_type(column_type)
+def _as_stored(column_type: ColumnType) -> ColumnType:
+    """Parquet's own INTERVAL has neither microseconds nor a sign, and Spark cannot read it."""
+    if column_type.kind == "interval":
+        return ColumnType("duration")
+    return column_type._replace(children=tuple(map(_as_stored, column_type.children)))
 
 
-def _array(values: list[Any], column_type: ColumnType, time_format: str | None) -> pa.Array:
-    convert = converter(column_type, time_format)
-    return arrow_array([None if value is None else convert(value) for value in values], column_type)
+def _converted(values: list[Any], column: Column) -> list[Any]:
+    if set(map(type, values)) <= {_UNCONVERTED.get(column.column_type.kind), NoneType}:
+        return values
+    convert = column.convert
+    return [None if value is None else convert(value) for value in values]

@@ -6,11 +6,13 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from streamkeep.connect import Partition, Range
+from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.datatypes.field_changes import FieldPath
 from streamkeep.datatypes.times import TimeFormats, format_of, read_instant, time_of_ms
 from streamkeep.datatypes.values import as_text
 from streamkeep_common.settings.moments import TimeError
@@ -18,6 +20,7 @@ from streamkeep_common.settings.moments import TimeError
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
 _NULL = "__HIVE_DEFAULT_PARTITION__"
+_ABSENT = object()
 _MAX_RECOVERIES = 128
 """More forced recoveries than a cluster has producer ids for."""
 _MAX_SEGMENT = 255
@@ -35,21 +38,31 @@ class Level:
         if not found and (not text or text.endswith(")")):
             raise ValueError(f"partition_by: {text!r} is not a field, a unit of time, or like day(field)")
         self._unit: str | None = found[1] if found else None
-        self._field: str = found[2] if found else text
-        self._time_format = format_of(time_formats, self._field)
+        self.field: str = found[2] if found else text
+        self.is_time = bool(found)
+        self.needs_field = bool(found) or text not in _ISO_LENGTHS
+        """Whether the level makes no sense for records without its field."""
+        self.paths: list[FieldPath] = list(dict.fromkeys([(self.field,), tuple(self.field.split("."))]))
+        """Where to look for the field. Dots lead into objects, unless a field has them in its name."""
+        self._time_format = format_of(time_formats, self.field)
         self._name = quote(f"{found[2]}_{found[1]}" if found else text, safe="")
 
-    def segment(self, row: dict[str, Any], timestamp_ms: int | None) -> str:
+    def segment(self, row: dict[str, Any], timestamp_ms: int | None, folder: FolderColumns) -> str:
         """Return the name of the row's folder at this level of `partition_by`, as `name=value`.
 
         A time level such as `day` normally uses the record's timestamp. If the row has its own field named
         `day`, that field is used instead. Query engines read `day=...` in a path as the column `day`, so the
-        two must agree.
+        two must agree. The row has the names of `folder`, in which it is noted that the field was found.
         """
-        unit, value = self._unit, row.get(self._field)
-        if unit is None and self._field in _ISO_LENGTHS and self._field not in row:
-            return f"{self._name}={time_of_ms(timestamp_ms).isoformat()[: _ISO_LENGTHS[self._field]]}"
-        if value is None:
+        unit, value = self._unit, _ABSENT
+        for path in self.paths:
+            if (value := _value_at(row, folder.column_path(path))) is not _ABSENT:
+                break
+        if value is _ABSENT and not self.needs_field:
+            return f"{self._name}={time_of_ms(timestamp_ms).isoformat()[: _ISO_LENGTHS[self.field]]}"
+        if value is not _ABSENT and self.needs_field:
+            folder.path_fields.add(self.field)
+        if value is None or value is _ABSENT:
             return f"{self._name}={_NULL}"
         try:
             text = (
@@ -58,13 +71,21 @@ class Level:
                 else as_text(value)
             )
         except TimeError as error:
-            raise ValueError(f"the field {self._field!r} {error}") from None
+            raise ValueError(f"the field {self.field!r} {error}") from None
         return f"{self._name}={quote(text, safe='')}"
 
 
-def folder_of(levels: list[Level], row: dict[str, Any], timestamp_ms: int | None) -> str:
+def _value_at(value: Any, path: FieldPath) -> Any:
+    for name in path:
+        value = value.get(name, _ABSENT) if isinstance(value, dict) else _ABSENT
+    return value
+
+
+def folder_of(
+    levels: Sequence[Level], row: dict[str, Any], timestamp_ms: int | None, folder: FolderColumns
+) -> str:
     """Return the row's folder relative to the topic's folder, with a trailing slash unless it is empty."""
-    segments = [level.segment(row, timestamp_ms) + "/" for level in levels]
+    segments = [level.segment(row, timestamp_ms, folder) + "/" for level in levels]
     if max(map(len, segments), default=0) > _MAX_SEGMENT or sum(map(len, segments)) > _MAX_FOLDER:
         raise ValueError("the values of the partition_by fields are too long for the name of a folder")
     return "".join(segments)
