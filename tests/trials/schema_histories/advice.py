@@ -1,5 +1,34 @@
-"""Does what a connector's error or notice says, as a user would: from its words alone."""
+"""Does what a sink's error says, as a user would: from its words alone."""
+
+import re
+import tomllib
+
+import psycopg
 
 
 def follow(copy, error):
+    """Return the name of the remedy, or None if the error has none that can be applied.
+
+    Of several, it takes a new column first. One column for values of two meanings has no right sum.
+    """
+    if statement := re.search(r"ALTER TABLE [^;]*;", error):
+        try:
+            copy.connection.execute(statement[0])
+        except psycopg.Error as failure:
+            copy.history.events.append(f"the advised statement fails: {failure}")
+        else:
+            return "alter the table"
+    if fields := _setting("fields", error):
+        copy.definition.setdefault("transform", []).append({"type": "rename", "fields": fields})
+        for old, new in fields.items():
+            copy.new_names.setdefault(old, []).append(new)
+        return "rename the field"
+    if columns := _setting("columns", error):
+        copy.definition["config"].setdefault("columns", {}).update(columns)
+        return "declare the column"
     return None
+
+
+def _setting(name, error):
+    found = re.search(rf"`({name} = \{{.*?\}})`", error)
+    return found and tomllib.loads(found[1])[name]
