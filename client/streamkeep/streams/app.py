@@ -17,6 +17,7 @@ from streamkeep.streams.codecs import Format, key_codec, source_codec
 from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl import Stream, Table, stored_in
 from streamkeep.streams.engine.inputs import Source
+from streamkeep.streams.engine.partitioners import ONE_PARTITIONER
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.step import Role, Step, version_text
 from streamkeep.streams.engine.tables import SourceTable
@@ -265,7 +266,9 @@ class App:
         graph = plan(self._graph, partitions=counts)
         with refusing_together([*graph.refusals, *lateness_refusals(graph.steps), *check_outputs(graph, {})]):
             layout = Layout(graph, counts)
-        run = MemoryRun(layout, self._options, END_OF_TIME if now is None else instant_ms(now))
+        # All tasks share this process, so a key that is in two partitions is always noticed.
+        options = replace(self._options, accepted=frozenset(ONE_PARTITIONER + each for each in counts))
+        run = MemoryRun(layout, options, END_OF_TIME if now is None else instant_ms(now))
         with closing(run), self._running(run):
             yield Driver(run, self._sources)
 

@@ -12,7 +12,6 @@ from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.columns import group_indexes, picker
 from streamkeep.streams.engine.context import Environment, Write
 from streamkeep.streams.engine.inputs import Input
-from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import MemoryBackend
@@ -20,7 +19,6 @@ from streamkeep.streams.engine.task import Commit, Task, TaskSpec
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements
-from streamkeep.streams.published_types import with_types
 from streamkeep.streams.times import END_OF_TIME
 from streamkeep.streams.topology.key_forms import forms_without_records
 from streamkeep.streams.topology.layout import Layout
@@ -48,15 +46,12 @@ class MemoryRun(Queries):
             options,
             layout.partitions,
             layout.topic_partitions,
-            self.global_tables,
+            self._latest,
             lambda: self.now_ms,
             self._async_calls,
             lambda _story: None,
             metrics,
             lambda: self.now_ms - self._wall_start_ms,
-            is_copied=lambda topic: any(
-                COPIED in it for each in self.topics[topic] for it in each.headers or ()
-            ),
             placements=Placements(forms_without_records(layout)),
         )
         self._logs: dict[TopicPartition, list[ConsumedBatch]] = {
@@ -87,9 +82,9 @@ class MemoryRun(Queries):
         self.topics[write.topic].append(write)
         keys = write.keys or [None] * len(write.values)
         if (table := self._latest.get(write.topic)) is not None:
-            values = map(with_types, write.values, write.headers or [()] * len(keys))
-            records = zip(keys, values, write.times or [0] * len(keys), strict=True)
-            table.apply(write.partition or 0, self.layout.topic_partitions[write.topic], records)
+            records = zip(keys, write.values, write.times or [0] * len(keys), strict=True)
+            headers = dict(enumerate(write.headers or ()))
+            table.apply(write.partition or 0, self.layout.topic_partitions[write.topic], records, headers)
         if (write.topic, 0) not in self._logs:
             return
         if write.partition is not None:

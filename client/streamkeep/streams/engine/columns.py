@@ -14,6 +14,8 @@ from streamkeep.streams.engine.step import Step
 from streamkeep.topic_partition import TopicPartition
 
 Headers = Sequence[tuple[str, bytes | None]]
+COPIED = ("op", b"r")
+"""The header of a row that the PostgreSQL source has copied. Updates have "u", and inserts "c"."""
 TypedFields = Sequence[tuple[str, ColumnType, Any]]
 
 

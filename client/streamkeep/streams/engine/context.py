@@ -18,6 +18,7 @@ from streamkeep.streams.engine.columns import Columns, Headers
 from streamkeep.streams.engine.lead_in import LeadIn
 from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.partitioners import PartitionerWatch
+from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import ProcessingError, StateError
@@ -61,7 +62,7 @@ class Environment:
     partitions: Mapping[Step, int]
     """The number of tasks that run each step."""
     topic_partitions: Mapping[str, int]
-    global_tables: Mapping[str, Backend]
+    global_tables: Mapping[str, LatestRows]
     now_ms: Callable[[], int]
     caller: Caller
     on_skipped: Callable[[str], None]
@@ -72,8 +73,6 @@ class Environment:
     """The dead-letter topic's `max_batch_bytes`."""
     can_keep_late: Callable[[], bool] = lambda: True
     """Creates the topic of late records if it is missing, and says whether it may be written."""
-    is_copied: Callable[[str], bool] = lambda _topic: False
-    """Says whether a global table has had a row that was copied from a database."""
     wall_shift_ms: int = 0
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)
@@ -92,8 +91,6 @@ class Environment:
     This is used to detect equal keys that are serialized differently.
     """
     partitioners: dict[Step, PartitionerWatch] = field(default_factory=dict)
-    published_texts: set[str] = field(default_factory=set)
-    """Some of the decimals and intervals that inherited sources have given as text."""
     are_groups_settled: bool = False
     """Whether the stored groups are known to be this program's, so that it answers for their failures."""
     warned_ms: dict[tuple[str, str], int] = field(default_factory=dict)

@@ -12,7 +12,7 @@ from msgspec import Struct
 from streamkeep._program.user_functions import GENERATOR, check_function
 from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.column_types import with_typed_fields
-from streamkeep.streams.engine.columns import Columns, Headers, columns_of
+from streamkeep.streams.engine.columns import COPIED, Columns, Headers, columns_of
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
@@ -39,10 +39,9 @@ Reader = Callable[[Fetch, bytes], Any]
 MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
-COPIED, _UPDATED, _INSERTED = ("op", b"r"), ("op", b"u"), ("op", b"c")
-"""The headers with which the PostgreSQL source says how a row has come about."""
+_UPDATED, _INSERTED = ("op", b"u"), ("op", b"c")
 JOINED = ("streamkeep.joined", b"true")
-"""Says that such a header is that of only one of the rows of a join of tables."""
+"""Says that the header `op` is that of only one of the rows of a join of tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,22 +79,21 @@ class GlobalLookup(Operator):
     """
 
     has_preceded_table = False
-    """As in `TableLookup`."""
+    """Whether it has joined records while its table had no copied row, so that a copy may yet come."""
 
     def flush(self) -> None:
         environment, topic = self.context.environment, self.step.topic
-        if self.has_preceded_table and environment.global_tables[topic]:
-            if environment.is_copied(topic) and topic not in environment.options.accepted:
+        if self.has_preceded_table and environment.global_tables[topic].is_copied:
+            if topic not in environment.options.accepted:
                 raise _late_copy(self, f"start once with `--accept {topic}`")
             self.has_preceded_table = False
 
     def receive(self, batch: Columns, _side: int) -> None:
         join, on, codec, read = self.step.config
         tables = self.context.environment.global_tables
-        if not (tables[self.step.topic] or self.step.is_inherited):
-            self.has_preceded_table |= not self.context.environment.is_copied(self.step.topic)
+        self.has_preceded_table |= not (tables[self.step.topic].is_copied or self.step.is_inherited)
         batch, keys = (batch, batch.keys) if on is None else self.call(on, batch, batch.values)
-        find = cache(partial(read, lambda topic, key: tables[topic].get(key)))
+        find = cache(partial(read, lambda topic, key: tables[topic].rows.get(key)))
         batch, encoded = self.apply(skipping_none(codec.encode), batch, keys)
         if on is not None:
             batch, encoded = self.without_failed(batch, encoded, unreadable_keys(codec, encoded))
@@ -123,11 +121,9 @@ class TableLookup(StatefulOperator):
         feeding = list(step.inputs[1].upstream())
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
-        sources = [] if self._is_aggregate or step.config.is_latest else feeding
-        by_timestamp = [each.config is None for each in sources if each.role is Role.SOURCE]
-        self._has_timestamps = any(by_timestamp)
+        self._has_timestamps = goes_by_timestamps(step)
         """Whether rows are dated by when they were written, which need not be when they became true."""
-        self._dates_copies = self._has_timestamps and all(by_timestamp)
+        self._dates_copies = self._has_timestamps and all(it.inputs or it.config is None for it in feeding)
         self._late: set[tuple[bytes, int]] = set()
         """The keys and times of the records in the current batch whose row is not known."""
         self.table_steps = [] if self._is_aggregate else feeding

@@ -10,11 +10,12 @@ from itertools import islice
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.codecs import Codec, canonical_key
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.partitioners import PartitionerWatch
+from streamkeep.streams.engine.partitioners import ONE_PARTITIONER, PartitionerWatch
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
 from streamkeep.streams.engine.step import QUERIED, READING, STATEFUL, Role, Step, underlying_table
 from streamkeep.streams.errors import Refusal, StateError, TopologyError
+from streamkeep.streams.options import Options
 from streamkeep.streams.placement import ROW_HASHES
 from streamkeep_common.partitioning import KeyHashes
 
@@ -95,14 +96,14 @@ class KeyPlaces:
     """Stops a stateful step whose equal keys may be in different partitions, because a join would miss
     matches, and equal keys would get separate state.
 
-    A join needs all keys where one known partitioner puts them, since nothing else shows that a match is
-    missed. Beside a repartition topic, that is the default one. Other steps, and the joins that an earlier
-    release created, accept any partitioner until their keys show that there are several.
+    All keys must be where one known partitioner puts them, since a key's other partition may be in another
+    process. Beside a repartition topic, that is the default one. Except for a new join, a step whose user
+    vouches for the producers only looks for keys that this process meets in two partitions.
     """
 
-    def __init__(self, step: Step, app: str, partitions: int, hashes: KeyHashes) -> None:
+    def __init__(self, step: Step, options: Options, partitions: int, hashes: KeyHashes) -> None:
         self._step = step
-        self._app = app
+        self._app = options.name
         self._partitions = partitions
         self.readers = list(map(_readers, step.inputs))
         roles = {each.role for side in self.readers for each in side}
@@ -110,6 +111,8 @@ class KeyPlaces:
         joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
         self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)
+        self._topics = [each.topic for side in self.readers for each in side if each.role is Role.SOURCE]
+        self._is_vouched = all(ONE_PARTITIONER + each in options.accepted for each in self._topics)
         first, *others = step.inputs
         is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
         self.is_needed = partitions > 1 and (
@@ -126,7 +129,7 @@ class KeyPlaces:
         distinct = dict.fromkeys(keys)
         if len(self._step.inputs) > 1 and self._step.key.null_key:  # It matches nothing, wherever it is.
             distinct.pop(self._step.key.null_key, None)
-        if self._is_strict:
+        if self._is_strict or not self._is_vouched:
             if stray := self.watch.stray(distinct, partition):
                 raise self._stray_error(*stray, partition, side)
         elif evidence := self.watch.conflict(distinct, partition):
@@ -144,6 +147,10 @@ class KeyPlaces:
     def _stray_error(
         self, key: bytes, expected: int, partition: int, side: int
     ) -> TopologyError | StateError:
+        if not self._is_strict:
+            tokens = " ".join(f"--accept {ONE_PARTITIONER}{each}" for each in self._topics)
+            vouch = f"If all producers have always placed keys alike, always pass `{tokens}`. If not: "
+            return self._conflict_error(f"key {key!r} is in partition {partition}, not {expected}", vouch)
         if all(each.role is Role.RECEIVE for each in self.readers[side]):
             return StateError(
                 f"step '{self._step.name}' has pending input for key {key!r} that was serialized and "
@@ -176,8 +183,7 @@ class KeyPlaces:
         error.refusals = (refusal,)
         return error
 
-    def _conflict_error(self, evidence: str) -> TopologyError:
-        topics = [repr(each.topic) for side in self.readers for each in side if each.role is Role.SOURCE]
+    def _conflict_error(self, evidence: str, unless: str = "") -> TopologyError:
         remedy = "Put a key_by before the step, and then in_order() if it depends on the order of records."
         if self._step.role is Role.TABLE:
             remedy = (
@@ -187,9 +193,9 @@ class KeyPlaces:
         elif self._step.is_inherited:
             remedy = f"A reset alone repairs a count or agg. For any other step: {remedy}"
         return self._refusal(
-            f"step '{self._step.name}' would keep equal keys of {', '.join(topics)} apart: {evidence}. "
-            "The producers do not use the same partitioner, or partitions were added",
-            f"{remedy} Run `streamctl streams reset {self._app}` before the next start.",
+            f"step '{self._step.name}' may keep equal keys of {', '.join(self._topics)} apart: {evidence}. A "
+            "producer has another partitioner or serializes keys differently, or partitions were added",
+            f"{unless}{remedy} Run `streamctl streams reset {self._app}` before the next start.",
         )
 
 
@@ -205,7 +211,7 @@ class Placement:
         self._partitions = environment.partitions[step]
         self._hashes = environment.placements.hashes(step.topic)
         self._is_routed = is_placed_by_producers(step)
-        self._places = KeyPlaces(step, self._app, self._partitions, self._hashes)
+        self._places = KeyPlaces(step, environment.options, self._partitions, self._hashes)
         self._places.watch = environment.partitioners.setdefault(step, self._places.watch)
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:

@@ -234,7 +234,7 @@ class Sink(Operator):
         step = self.step
         while step.inputs and not step.joins_tables:  # A stream's join keeps the headers of its first input.
             step = step.inputs[0]
-        return step.joins_tables and not self.step.is_inherited
+        return step.joins_tables
 
     def receive(self, batch: Columns, _side: int) -> None:
         self._write(self.step.topic, batch)

@@ -229,7 +229,7 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     keep_formats(graph, current)
     declared.inherited = set(current.inherited or ())
     current.key_forms = await find_key_forms(client, plan)
-    await check_new_steps(client, plan)
+    await check_new_steps(client, plan, options)
     joined = _newly_joined(graph, plan.stored).intersection(plan.existing)
     await wait_for_copies(client, await origin_ids(client, joined))
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")

@@ -183,7 +183,7 @@ async def note_results(client: Client, app: str, about: About, steps: Collection
             note = await _new_note(client, app, topic, changelogs, dropped)
             note = msgspec.structs.replace(note, origins=origins, sources=output.sources)
             await _write(client, app, topic, note)
-        except StreamkeepError as error:
+        except StateError as error:  # Any other error stops the reset, which can then be repeated.
             warn(
                 _logger,
                 WarningCode.STALE_RESULTS_KEPT,

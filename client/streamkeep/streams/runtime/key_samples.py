@@ -8,21 +8,25 @@ from contextlib import aclosing
 from itertools import islice
 
 from streamkeep._cluster.client import Client
+from streamkeep._topics.applications import find_applications, read_from
+from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
 from streamkeep.streams.engine.columns import map_column
-from streamkeep.streams.engine.joins import goes_by_timestamps, refusals_of_captured_join
+from streamkeep.streams.engine.joins import JOINED, goes_by_timestamps, is_captured, refusals_of_captured_join
 from streamkeep.streams.engine.key_checks import KeyPlaces
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import Refusal, TopologyError
+from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements, hashed_bytes
 from streamkeep.streams.refusals import refuse
 from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.runtime.deployment_plan import Plan
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.postgres_topics import origins_with_row_keys
+from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import StoredRecords
 from streamkeep.streams.topology.key_forms import (
     Copartitioned,
@@ -111,7 +115,7 @@ async def _sample(client: Client, source: Step, count: int) -> KeySample | None:
     return KeySample(columns, valid) if valid else None
 
 
-async def check_new_steps(client: Client, plan: Plan) -> None:
+async def check_new_steps(client: Client, plan: Plan, options: Options) -> None:
     """Raise TopologyError if the oldest or newest records of any partition would stop a new step. Its tasks
     check every record, but one of them may write results before another has met such a record.
     """
@@ -119,28 +123,39 @@ async def check_new_steps(client: Client, plan: Plan) -> None:
     new = [
         it for it in plan.layout.graph.steps if it.role in STATEFUL - {Role.ORDER} and it.topic not in stored
     ]
-    refusals = await _misplaced_keys(client, plan, new)
+    refusals = await _misplaced_keys(client, plan, new, options)
     for step in (each for each in new if each.role is Role.LOOKUP and goes_by_timestamps(each)):
         for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
             batches = await _read(client, table, plan.existing.get(table, 0), 1)
-            refusals += refusals_of_captured_join(
-                step, (it for each in batches for it in each.headers.values())
-            )
+            headers = [it for each in batches for it in each.headers.values() if is_captured(it)]
+            if headers and await _is_written_by_join(client, table):
+                headers = [[*each, JOINED] for each in headers]
+            refusals += refusals_of_captured_join(step, headers)
     refuse(refusals)
 
 
-async def _misplaced_keys(client: Client, plan: Plan, steps: Sequence[Step]) -> list[Refusal]:
+async def _is_written_by_join(client: Client, topic: str) -> bool:
+    """Ask the applications' descriptions, because 0.8.0 has not marked the results of a join of tables."""
+    topics = [each.name for each in await ClusterAdmin(client).list_topics()]
+    for app in await find_applications(topics, lambda each: read_from(client, each)):
+        if topic in app.outputs and (about := await Registry(client, app.name).about()):
+            output = (about.table_outputs or {}).get(topic)
+            tables = (it for name, it in about.internal.items() if not output or name in output.changelogs)
+            if any(len(each.copies) > 1 or each.has_foreign_keys for each in tables):
+                return True
+    return False
+
+
+async def _misplaced_keys(client: Client, plan: Plan, steps: list[Step], options: Options) -> list[Refusal]:
     layout, placements = plan.layout, Placements(plan.current.key_forms)
     samples, refusals = dict[Step, list[tuple[int, Collection[bytes]]]](), list[Refusal]()
     for step in steps:
-        places = KeyPlaces(step, layout.graph.app, layout.partitions[step], placements.hashes(step.topic))
+        places = KeyPlaces(step, options, layout.partitions[step], placements.hashes(step.topic))
         try:
             for side, readers in enumerate(places.readers if places.is_needed else ()):
                 for source in (each for each in readers if _can_sample(each, plan)):
                     if source not in samples:
-                        samples[source] = await _keys_at_both_ends(
-                            client, source, plan.existing[source.topic]
-                        )
+                        samples[source] = await _keys_at_both_ends(client, source, plan)
                     for partition, keys in samples[source]:
                         places.check(keys, partition, side)
         except TopologyError as error:
@@ -155,9 +170,9 @@ def _can_sample(reader: Step, plan: Plan) -> bool:
     return is_source and is_read_whole and not isinstance(reader.key.serializer, FetchesSchemas)
 
 
-async def _keys_at_both_ends(client: Client, source: Step, count: int) -> list[tuple[int, Collection[bytes]]]:
-    batches = await _read(client, source.topic, count, _CHECKED_RECORDS)
-    batches += await _read(client, source.topic, count, _CHECKED_RECORDS, newest=True)
+async def _keys_at_both_ends(client: Client, source: Step, plan: Plan) -> list[tuple[int, Collection[bytes]]]:
+    batches = await _read(client, source.topic, plan.existing[source.topic], _CHECKED_RECORDS)
+    batches += await _read(client, source.topic, plan.existing[source.topic], _CHECKED_RECORDS, newest=True)
     return [(each.topic_partition.partition, _valid_keys(source, each)) for each in batches]
 
 

@@ -14,12 +14,10 @@ from streamkeep._topics.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.streams.codecs import Codec
-from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
 from streamkeep.streams.metrics import Metrics
-from streamkeep.streams.published_types import with_types
 from streamkeep.streams.rows import declared_key
 from streamkeep.streams.runtime.loop_calls import on_loop
 from streamkeep.streams.runtime.stopping import Stopping
@@ -114,9 +112,8 @@ class TopicCopy:
     """
 
     def __init__(self, client: Client, topic: str, key: Codec, *, owns_client: bool = False) -> None:
-        self._latest = LatestRows(key.canonical)
-        self.rows = self._latest.rows
-        self.is_copied = False
+        self.latest = LatestRows(key.canonical)
+        self.rows = self.latest.rows
         self._key = key
         self._client = client
         self._owns_client = owns_client
@@ -138,7 +135,7 @@ class TopicCopy:
                 f"topic '{self._topic}' was not loaded within {timeout_s:g} s",
                 advice="Allow more time, and check whether a transaction is open on the topic.",
             ) from None
-        self._following = start_task(self._loader.follow(self._topic, self._latest.forget_deleted))
+        self._following = start_task(self._loader.follow(self._topic, self.latest.forget_deleted))
 
     def check(self) -> None:
         """Raise the error that stopped the background updates, if there is one."""
@@ -156,11 +153,9 @@ class TopicCopy:
 
     def _apply(self, batch: ConsumedBatch) -> None:
         if batch.keys is not None:
-            keys, values = list(batch.keys), list(batch.values)
+            keys, count = list(batch.keys), self._loader.partition_count
             for index, headers in batch.headers.items():
-                self.is_copied |= COPIED in headers
-                values[index] = with_types(values[index], headers)
                 if (columns := key_columns(headers)) and (key := keys[index]) is not None:
                     keys[index] = declared_key(self._key, key, columns)
-            records = zip(keys, values, batch.timestamps_ms, strict=True)
-            self._latest.apply(batch.topic_partition.partition, self._loader.partition_count, records)
+            records = zip(keys, batch.values, batch.timestamps_ms, strict=True)
+            self.latest.apply(batch.topic_partition.partition, count, records, batch.headers)

@@ -124,7 +124,7 @@ class Run:
             resources.callback(on_loop, table.close)
             Stopping(self._stopping, self._client.clock, grace_s=0).wait_for(start)
         self._followed = list(loads)
-        self._state.global_tables = environment.global_tables
+        self._state.global_tables = {topic: table.rows for topic, table in self._tables.items()}
         self._state.directory = Directory(deployment, self._client.clock, self._stopping)
         ending = Ending(self._client, deployment, self._waits) if to_end else None
         resources.enter_context(handling_stop_signals(self._on_signal))
@@ -196,7 +196,7 @@ class Run:
             self._options,
             deployment.layout.partitions,
             deployment.layout.topic_partitions,
-            {topic: table.rows for topic, table in self._tables.items()},
+            {topic: table.latest for topic, table in self._tables.items()},
             self._client.clock.now_ms,
             self._async_calls,
             self._warn_of_skipped,
@@ -204,7 +204,6 @@ class Run:
             self._client.clock.now_ms,
             deployment.max_letter_bytes,
             can_keep_late=lambda: self._waits.wait_for(deployment.chosen_topics.can_keep_late),
-            is_copied=lambda topic: self._tables[topic].is_copied,
             placements=deployment.placements,
             right_versions=deployment.fill_plan.right_versions,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),

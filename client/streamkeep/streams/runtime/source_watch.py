@@ -17,8 +17,8 @@ from streamkeep.consumer.member import Member
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
+from streamkeep.streams.engine.columns import COPIED
 from streamkeep.streams.engine.context import Environment
-from streamkeep.streams.engine.joins import COPIED
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
 from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.step import Role, Step

@@ -20,6 +20,7 @@ from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.tables import TableJoin
 from streamkeep.streams.engine.task import Task
+from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.earlier_results import (
     LiveKeys,
     Note,
@@ -74,17 +75,11 @@ class StaleResults:
                 return await self._find_all(progress)
             except StreamkeepError as error:
                 if not error.retriable:
-                    warn(
-                        _logger,
-                        WarningCode.STALE_RESULTS_KEPT,
-                        "'%s' cannot finish deleting the results from before its reset: %s. It needs to read "
-                        "its tables' output topics and to delete '%s', and tries again at its next start. To "
-                        "keep those results, delete that topic.",
-                        self._app,
-                        error.message.rstrip("."),
-                        notes_topic(self._app),
-                    )
-                    return None
+                    raise StateError(
+                        f"'{self._app}' cannot delete the results from before its reset: {error.message}",
+                        advice="It must be allowed to read its tables' output topics and to delete "
+                        f"'{notes_topic(self._app)}'. To keep those results, delete that topic.",
+                    ) from error
             await self._client.clock.sleep(_RETRY_S)
 
     def delete(self, tasks: Iterable[Task], commit: Callable[[], None]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from streamkeep.streams.engine.fill_work import Code, Committed, Copies, FillPlan, Work, short_name
+from streamkeep.streams.engine.fill_work import Committed, Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata
 from streamkeep.streams.engine.reach import feeding_topics, has_foreign_key_join, left_out, reach_of
 from streamkeep.streams.engine.stateless import TableChanges
@@ -88,11 +88,7 @@ def _of_step(
     elif work.copies is Copies.UNKNOWN or (step.joins_tables and not earlier):
         yield _unknown(step, is_comparable=is_comparable)
     if not step.joins_tables and (code := plan.results.get(step.topic)):
-        yield from _rewritten(steps, _changed_outputs(code, earlier))
-
-
-def _changed_outputs(code: Code, earlier: Sequence[Code]) -> set[str]:
-    return {name for each in earlier for name in code.changed_sinks(each)}
+        yield from _rewritten(steps, {name for each in earlier for name in code.changed_sinks(each)})
 
 
 def _recomputed(step: Step, work: Work, steps: Collection[Step]) -> Iterator[Change]:

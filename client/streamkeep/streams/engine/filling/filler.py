@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine.columns import Columns, Correction, map_column
+from streamkeep.streams.engine.compared_text import Comparisons
 from streamkeep.streams.engine.corrections import Rewrite
 from streamkeep.streams.engine.fill_work import Committed, Copies, FillPlan, Work, short_name
 from streamkeep.streams.engine.filling.lookups import VersionFiller
@@ -164,6 +165,7 @@ class Filler:
             stored = dict(table.known(chunk))
             keys = list(stored)
             rows, errors = map_column(table.value, keys, list(stored.values()))
+            Comparisons(groups.step, groups.context).check(rows)
             contributions, failures = groups.contributions(keys, rows)
             for index, error in (failures | errors).items():
                 if not table.fail(keys[index], error):

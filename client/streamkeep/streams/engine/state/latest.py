@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from streamkeep.streams.engine.columns import COPIED, Headers
 from streamkeep.streams.engine.state.store import MemoryBackend
+from streamkeep.streams.published_types import with_types
 from streamkeep_common.partitioning import positive_murmur2
 
 
@@ -19,6 +21,8 @@ class LatestRows:
 
     def __init__(self, canonical: Callable[[bytes], bytes] | None) -> None:
         self.rows = MemoryBackend()
+        self.is_copied = False
+        """Whether a copy of a database has brought a key that the table lacked."""
         self._canonical = canonical
         self._origins: dict[bytes, tuple[int, int]] = {}
         """For each key, the partition and timestamp of the record that supplied its current value."""
@@ -29,23 +33,26 @@ class LatestRows:
         partition: int,
         partition_count: int,
         records: Iterable[tuple[bytes | None, bytes | None, int]],
+        headers: Mapping[int, Headers] | None = None,
     ) -> None:
-        """Apply one partition's records, given as (key, value, timestamp). Records without a key are
-        ignored."""
-        changes: dict[Any, bytes | None] = {}
-        for raw_key, value, timestamp in records:
+        """Apply one partition's (key, value, timestamp) records that have a key. `headers` is by index."""
+        changes, is_copied = dict[Any, bytes | None](), self.is_copied
+        for index, (raw_key, data, timestamp) in enumerate(records):
             if raw_key is None:
                 continue
             key = raw_key if self._canonical is None else self._canonical(raw_key)
+            own = headers.get(index, ()) if headers else ()
+            is_copied |= COPIED in own and key not in self._origins
             other, other_timestamp = self._origins.get(key, (partition, timestamp))
             if other != partition:
                 home = positive_murmur2(raw_key) % partition_count
                 if (timestamp, partition == home, partition) < (other_timestamp, other == home, other):
                     continue
-            changes[key], self._origins[key] = value, (partition, timestamp)
-            if value is None:
+            changes[key], self._origins[key] = with_types(data, own) if own else data, (partition, timestamp)
+            if data is None:
                 self._deleted.add(key)
         self.rows.write(changes, 0)
+        self.is_copied = is_copied  # Only now, since a join in another thread may just have missed them.
 
     def forget_deleted(self) -> None:
         """Discard the bookkeeping for deleted keys. Call it only when all partitions are read to their ends,
