@@ -175,7 +175,7 @@ class Designer:
     def _reuse_name(self, version, level):
         """Add a field under the name of one that was dropped or renamed."""
         names = [(it.name, it.kind) for it in version.retired]
-        names += [(alias, it.kind) for it in level for alias in it.aliases]
+        names += [(alias, it.kind) for it in level if not it.members for alias in it.aliases]
         if names := [each for each in names if each[0] not in {it.name for it in level}]:
             name, kind = self._rng.choice(names)
             for each in level:
