@@ -8,8 +8,11 @@ from decimal import Decimal
 import pytest
 
 from streamkeep.connect import Record, Rejected
+from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.layout import Layout
+from streamkeep.connect.connectors.files.writing.paths import Level
 from streamkeep.connect.settings.transforms import Cast
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.times import EPOCH, check_formats, read_date, read_instant
 from streamkeep_common.settings.moments import TimeError
 
@@ -128,12 +131,19 @@ def test_a_bad_setting_is_named(formats):
 def test_the_transform_and_the_file_sinks_share_the_rules():
     record = Record("t", b'{"at": "1711120812"}', timestamp_ms=0)
 
-    def layout(time_format):
-        return Layout(["day(at)"], {"at": "timestamp"}, metadata=True, tabular=True, time_formats=time_format)
+    def arrange(time_format):
+        layout = Layout(
+            file_format="parquet",
+            levels=[Level("day(at)", time_format)],
+            declared={"at": ColumnType("timestamp")},
+            metadata=True,
+            time_formats=time_format,
+        )
+        return layout.arrange([record], FolderColumns(), "lake")
 
     with pytest.raises(Rejected, match="time_format"):
         Cast({"at": "timestamp"})(record.copy())
     with pytest.raises(Rejected, match="time_format"):
-        layout(None).arrange([record])
-    assert list(layout({"at": "seconds"}).arrange([record]).folders) == ["at_day=2024-03-22/"]
+        arrange(None)
+    assert list(arrange({"at": "seconds"}).folders) == ["at_day=2024-03-22/"]
     assert json.loads(Cast({"at": "timestamp"}, "seconds")(record).value) == {"at": "2024-03-22T15:20:12Z"}

@@ -5,15 +5,14 @@ import json
 import re
 from datetime import date
 from decimal import Decimal
-from itertools import count, permutations
+from itertools import count
 
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from streamkeep.connect import Context, Partition, Range, Record
-from streamkeep.connect.connectors.files.writing import survey
+from streamkeep.connect import Context, Partition, Range, Record, Refused, Rejected
 from streamkeep.connect.connectors.objects.sink import ObjectsSink
 from tests.support.documents import blocks
 from tests.support.source import ROOT
@@ -25,7 +24,7 @@ class Lake:
     """Every flush is made by a sink that has just started."""
 
     def __init__(self, url, **settings):
-        self.settings = {"url": str(url), "types": "full"} | settings
+        self.settings = {"url": str(url)} | settings
         self.files = f"{url}/orders/**/*.parquet"
         self.headers = []
         self._offsets = count()
@@ -62,11 +61,6 @@ def write_as_0_3(folder, *prices, nested=False):
         pq.write_table(pa.table({"price": column, "_offset": [number - 9]}), folder / f"{number}.parquet")
 
 
-def advised(caplog):
-    query = duckdb.sql(caplog.messages[-1].partition("as text: ")[2])
-    return [each for (each,) in query.order("_offset").select("price").fetchall()]
-
-
 @pytest.mark.parametrize(
     ("declared", "wrap", "part"),
     [
@@ -85,48 +79,43 @@ def test_a_decimal_without_a_scale_has_one_type(lake, tmp_path, caplog, *, decla
     assert not caplog.messages
 
 
-@pytest.mark.parametrize("prices", list(permutations(["19.99", "0." + "3" * 20, "1" * 30, "Infinity"], 2)))
-def test_a_value_that_the_type_cannot_hold_is_not_rounded(lake, caplog, prices):
-    for price in prices:
+@pytest.mark.parametrize("price", ["0." + "3" * 20, "1" * 30, "Infinity"])
+def test_a_value_that_the_type_cannot_hold_is_not_rounded(lake, price):
+    lake.flush({"price": "19.99"})
+    with pytest.raises(Rejected, match="'price' does not fit"):
         lake.flush({"price": price})
-    assert list(map(Decimal, lake.read())) == list(map(Decimal, prices))
-    assert ("'price'" in caplog.text) == (prices[0] == "19.99")
+    assert lake.read() == [Decimal("19.99")]
 
 
-@pytest.mark.parametrize("precision", [12, 38])
-def test_a_declared_scale_that_grows_rounds_nothing(lake, precision):
-    lake.flush({"price": "1.25"}, f"price=decimal({precision},2)")
-    assert lake.read("typeof(price)") == [f"DECIMAL({precision},2)"]
-    lake.flush({"price": "1.2345"}, f"price=decimal({precision},4)")
+def test_a_declared_scale_that_grows_rounds_nothing(lake):
+    lake.flush({"price": "1.25"}, "price=decimal(12,2)")
+    assert lake.read("typeof(price)") == ["DECIMAL(12,2)"]
+    lake.flush({"price": "1.2345"}, "price=decimal(12,4)")
     assert list(map(Decimal, lake.read())) == [Decimal("1.25"), Decimal("1.2345")]
 
 
 @pytest.mark.parametrize("nested", [False, True])
-def test_an_older_folder_with_several_scales_gets_a_query_that_reads_it(lake, tmp_path, caplog, nested):
+def test_an_older_folder_with_several_scales_gets_a_notice(lake, tmp_path, caplog, nested):
     write_as_0_3(tmp_path, "19.99", "20", nested=nested)
-    lake.start()
-    assert advised(caplog) == (["[19.99]", "[20]"] if nested else ["19.99", "20"])
+    lake.flush({"n": 1})
+    assert "different types for 'price'" in caplog.text
 
 
-@pytest.mark.parametrize("price", ["5", None, "0.125"])
-def test_an_older_folder_gets_no_file_that_rounds_and_a_warning(lake, tmp_path, caplog, price):
+def test_an_older_folder_gets_no_file_that_rounds(lake, tmp_path):
     write_as_0_3(tmp_path, "19.99")
-    lake.flush({"price": price})
-    for prices in (lake.read(), advised(caplog)):
-        assert [it and Decimal(it) for it in prices] == [Decimal("19.99"), price and Decimal(price)]
+    lake.flush({"price": "5"})
+    with pytest.raises(Rejected, match="'price'"):
+        lake.flush({"price": "0.125"})
+    lake.settings["columns"] = {"price": "decimal(38,3)"}
+    with pytest.raises(Refused, match="'price'"):
+        lake.flush({"price": "0.125"})
+    assert lake.read() == [Decimal("19.99"), 5]
 
 
 def test_an_older_folder_with_a_declared_scale_gets_no_warning(lake, tmp_path, caplog):
     write_as_0_3(tmp_path, "19.99")
     lake.flush({"price": "5.00"}, "price=decimal(38,2)")
     assert (lake.read(), caplog.messages) == ([Decimal("19.99"), 5], [])
-
-
-def test_older_files_that_were_not_looked_at_are_not_taken_to_be_fine(lake, tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(survey, "_FILES_AT_EACH_END", 1)
-    write_as_0_3(tmp_path, "19.99", "20", "0.49")
-    lake.start()
-    assert advised(caplog) == ["19.99", "20", "0.49"]
 
 
 def test_a_damaged_file_does_not_stop_the_sink(lake, tmp_path, caplog):
@@ -178,23 +167,13 @@ def prices_by_recipe(library):
 
 
 @pytest.mark.parametrize("misfit", ["0." + "3" * 20, "NaN"])
-@pytest.mark.parametrize("columns", [{}, {"price": "text"}])
-@pytest.mark.parametrize("partition", [0, 2])
-def test_no_recipe_changes_a_value_if_one_did_not_fit(
-    tmp_path, monkeypatch, caplog, *, misfit, columns, partition
-):
-    lake = Lake(tmp_path / "lake", columns=columns)
+def test_no_recipe_changes_a_value_that_is_declared_as_text(tmp_path, monkeypatch, misfit):
+    lake = Lake(tmp_path / "lake", columns={"price": "text"})
     prices = ["19.99", misfit, "-" + "9" * 20 + "." + "9" * 18, "0." + "0" * 17 + "1"]
     for price in prices:
-        lake.flush({"price": price}, key=price.encode(), partition=partition if price == misfit else 1)
+        lake.flush({"price": price}, key=price.encode())
     monkeypatch.chdir(tmp_path)
-    assert prices_by_recipe("duckdb") == prices_by_recipe("polars") == prices
-    if columns:
-        assert (prices_by_recipe("pandas"), caplog.messages) == (prices, [])
-    else:
-        with pytest.raises(pa.ArrowTypeError, match="price"):
-            prices_by_recipe("pandas")
-        assert 'columns = { "price" = "text" }' in caplog.text
+    assert prices_by_recipe("duckdb") == prices_by_recipe("polars") == prices_by_recipe("pandas") == prices
 
 
 @pytest.mark.parametrize("settings", [{}, {"default_decimal": "decimal(29,9)"}])
@@ -209,8 +188,8 @@ def test_a_smaller_default_decimal_can_be_multiplied_as_it_is_and_is_never_round
     lake = Lake(tmp_path, default_decimal="decimal(29,9)")
     lake.flush({"price": "1234.56"})
     assert lake.read("price * price") == [Decimal("1234.56") ** 2]
-    lake.flush({"price": "0.0123456789"})
-    assert lake.read()[1] == "0.0123456789"
+    with pytest.raises(Rejected, match="'price'"):
+        lake.flush({"price": "0.0123456789"})
 
 
 @pytest.mark.parametrize("text", ["decimal", "decimal(50,2)", "double", "29,9", ""])
@@ -220,17 +199,13 @@ def test_a_default_decimal_that_is_no_decimal_with_a_size_is_refused(tmp_path, t
 
 
 def test_a_default_decimal_that_would_have_no_effect_is_refused(tmp_path):
-    with pytest.raises(ValueError, match='types = "full"'):
-        Lake(tmp_path, default_decimal="decimal(29,9)", types="basic").start()
+    with pytest.raises(ValueError, match="needs Parquet"):
+        Lake(tmp_path, default_decimal="decimal(29,9)", format="csv").start()
 
 
-@pytest.mark.parametrize("are_rows", [True, False])
-def test_only_the_rows_of_streams_get_their_types_without_a_setting(tmp_path, are_rows):
-    lake = Lake(tmp_path, types="basic")
-    lake.headers = [("streamkeep.key", b'["day"]')] if are_rows else []
+def test_published_types_need_no_setting(lake):
     for price in ("9.99", "100.005"):
         lake.flush({"day": "2013-01-01", "price": price}, "day=date,price=decimal")
     lake.flush(None)
-    kinds = (Decimal, date.fromisoformat) if are_rows else (str, str)
-    assert lake.read() == [kinds[0]("9.99"), kinds[0]("100.005"), None]
-    assert lake.read("day")[0] == kinds[1]("2013-01-01")
+    assert lake.read() == [Decimal("9.99"), Decimal("100.005"), None]
+    assert lake.read("day")[0] == date(2013, 1, 1)

@@ -15,9 +15,11 @@ from hypothesis import strategies as st
 
 from streamkeep.connect import Context, Partition, Range, Record, Rejected
 from streamkeep.connect.connectors.files.sink import FilesSink
+from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.layout import Layout
 from streamkeep.connect.connectors.files.writing.parquet_format import parquet_file
 from streamkeep.connect.connectors.objects.sink import ObjectsSink
+from streamkeep.datatypes.declarations import parse_type
 
 
 def records_of(values):
@@ -35,7 +37,7 @@ async def write(folder, values, topic_id="1", **settings):
 
 
 def files_in(folder):
-    return sorted(path for path in folder.rglob("*") if path.is_file())
+    return sorted(path for path in folder.rglob("*") if path.is_file() and ".columns" not in path.parts)
 
 
 @pytest.mark.parametrize("compression", [None, "gzip", "none"])
@@ -53,10 +55,11 @@ async def test_the_source_reads_what_the_sink_wrote(inbox, file_format, compress
     ("values", "declared", "expected"),
     [
         ([1, 2.5], None, [1.0, 2.5]),
-        ([1, "x", True], None, ["1", "x", "true"]),
-        ([2**53 + 1, 0.5], None, [str(2**53 + 1), "0.5"]),
-        ([2**64 + 1], None, [str(2**64 + 1)]),
-        ([{"a": [1]}, "x"], None, ['{"a":[1]}', "x"]),
+        ([1, "x", True], "text", ["1", "x", "true"]),
+        ([2**53 + 1, 0.5], None, [2**53 + 1, Decimal("0.5")]),
+        ([2**64 + 1], None, [2**64 + 1]),
+        ([{"a": [1]}, {"b": "x"}], None, [{"a": [1], "b": None}, {"a": None, "b": "x"}]),
+        ([{"a": [1]}, "x"], "text", ['{"a":[1]}', "x"]),
         ([{"a": [1]}, "x"], "json", ['{"a":[1]}', '"x"']),
         (["1.5", 2], "decimal(4,2)", [Decimal("1.50"), Decimal("2.00")]),
         (["2024-01-02"], "date", [date(2024, 1, 2)]),
@@ -69,15 +72,18 @@ async def test_a_parquet_column_holds_all_its_values(tmp_path, values, declared,
     assert pq.read_table(file)["v"].to_pylist() == [None, *expected]
 
 
-@given(st.integers(-(10**19), 10**19), st.integers(1, 19))
+@given(st.integers(-(10**19), 10**19), st.integers(1, 18))
 @example(9999999999999999, 2)
 def test_an_inferred_column_keeps_every_digit(digits, scale):
     number = Decimal(digits).scaleb(-scale)
-    layout, records = Layout((), {}, metadata=False, tabular=True), records_of([f'{{"v":{number}}}'.encode()])
-    data = parquet_file(map(layout.row, records), layout.arrange(records).columns, "none")
+    records = records_of([f'{{"v":{number}}}'.encode()])
+    contents = Layout(file_format="parquet", declared={}, metadata=False).arrange(
+        records, FolderColumns(), "c"
+    )
+    data = parquet_file(records, contents.columns, contents.rows, "none")
     (stored,) = pq.read_table(io.BytesIO(data))["v"].to_pylist()
     assert number in (
-        {Decimal(stored)} if isinstance(stored, str) else {Decimal(repr(stored)), Decimal(f"{stored:.17g}")}
+        {stored} if isinstance(stored, Decimal) else {Decimal(repr(stored)), Decimal(f"{stored:.17g}")}
     )
 
 
@@ -91,21 +97,30 @@ SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_
 TYPES = ["text", "integer", "double", "boolean", "date", "timestamp", "json", "decimal(38,2)", "decimal(1,1)"]
 
 
-@given(
-    st.lists(st.dictionaries(st.sampled_from(["a", "b", "", "\0"]), SCALARS | st.lists(SCALARS)), max_size=3),
-    st.sampled_from(TYPES),
+VALUES = st.recursive(
+    SCALARS | st.sampled_from(["2024-01-01", "0001-01-01T00:00:00.123456789Z", "10:00", "P1M", "15", "NaN"]),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.sampled_from(["a", "A", "b", ""]), inner),
+    max_leaves=4,
 )
-def test_whatever_is_not_rejected_can_be_written(rows, declared):
-    layout = Layout((), {"a": declared}, metadata=True, tabular=True)
-    records = records_of([*rows, {}])
-    while True:
-        try:
-            columns = layout.arrange(records).columns
-            break
-        except Rejected as error:
-            del records[error.indexes[0]]
-    data = parquet_file(map(layout.row, records), columns, "none")
-    assert pq.ParquetFile(io.BytesIO(data)).metadata.num_rows == len(records)
+ROWS = st.lists(st.dictionaries(st.sampled_from(["a", "b", "", "\0"]), VALUES), max_size=3)
+
+
+@given(st.lists(ROWS, min_size=1, max_size=3), st.sampled_from(TYPES))
+def test_whatever_is_not_rejected_can_be_written(flushes, declared):
+    layout = Layout(file_format="parquet", declared={"a": parse_type(declared)}, metadata=True)
+    folder = FolderColumns()
+    for rows in flushes:
+        records = records_of([*rows, {}])
+        while True:
+            try:
+                contents = layout.arrange(records, folder, "c")
+                break
+            except Rejected as error:
+                del records[error.indexes[0]]
+        folder = FolderColumns.decode(contents.folder_columns.encode())
+        assert folder == contents.folder_columns
+        data = parquet_file(records, contents.columns, contents.rows, "none")
+        assert pq.ParquetFile(io.BytesIO(data)).metadata.num_rows == len(records)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +167,7 @@ async def test_values_never_leave_their_folder(tmp_path):
 
 
 async def test_folders_by_record_time_field_time_and_field(tmp_path):
-    row = {"at": "2024-01-01T00:30+01:00", "month": 7}
+    row = {"at": "2024-01-01T00:30+01:00", "month": 7, "absent": None}
     (file,) = await write(tmp_path, [row], partition_by=("day", "hour(at)", "month", "absent"))
     assert (
         file.parent

@@ -191,6 +191,17 @@ class ColumnChoice:
         return None if integers & doubles & self._folder.large_integers else both
 
 
+def declarable(published: ColumnType) -> ColumnType:
+    """Return the type to give in `columns` for a column like one that has this published type."""
+    if published.kind == "decimal" and not published.size:
+        return UNDECLARED
+    if published.kind == "any" or (published.kind == "struct" and not published.children):
+        return JSON
+    return _WRITTEN_AS.get(
+        published.kind, published._replace(children=tuple(map(declarable, published.children)))
+    )
+
+
 class _ConflictError(Exception):
     """Has the path of a part, its type in the folder and its published type."""
 
@@ -199,7 +210,9 @@ def _holding_both(stored: ColumnType, published: ColumnType) -> ColumnType:
     """Return a type that, if it is declared, reads the values of both."""
     if stored.children or published.children:
         return JSON
-    if (stored.kind, published.kind) == ("integer", "timestamp"):
+    # The writer has converted its own earlier values, so they are likely to be readable as the new type.
+    reads_text = stored == TEXT and published.kind not in ("boolean", "binary")
+    if reads_text or (stored.kind, published.kind) == ("integer", "timestamp"):
         return published
     return TEXT
 

@@ -25,6 +25,8 @@ class FolderColumns:
     aliases: dict[FieldPath, str] = field(default_factory=dict)
     """Like `names`, for fields' other names. Settings may use them, and so may a task that has yet to learn
     of a schema's latest version."""
+    tables: dict[str, list[str]] = field(default_factory=dict)
+    """The columns that each database table still has, in its order. Under "" are those of a surveyed file."""
     types: dict[str, ColumnType] = field(default_factory=dict)
     """Parquet: the type that a reader gets for each column by merging all files."""
     mixed_text: set[FieldPath] = field(default_factory=set)
@@ -53,6 +55,7 @@ class FolderColumns:
         stored = _Stored(
             list(self.names.items()),
             list(self.aliases.items()),
+            self.tables,
             {name: str(each) for name, each in self.types.items()},
             self.mixed_text,
             self.large_integers,
@@ -69,6 +72,7 @@ class FolderColumns:
         return cls(
             dict(stored.names),
             dict(stored.aliases),
+            stored.tables,
             {name: with_nulls(parse_type(each, is_published=True)) for name, each in stored.types.items()},
             stored.mixed_text,
             stored.large_integers,
@@ -81,6 +85,7 @@ class FolderColumns:
 class _Stored(msgspec.Struct):
     names: list[tuple[FieldPath, str]]
     aliases: list[tuple[FieldPath, str]]
+    tables: dict[str, list[str]]
     types: dict[str, str]
     mixed_text: set[FieldPath]
     large_integers: set[FieldPath]

@@ -16,6 +16,7 @@ from streamkeep.connect.connectors.files.writing.folder_columns import FolderCol
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.rows import RECORD_TYPE, Rows, changes_of, chunks_of
+from streamkeep.connect.connectors.files.writing.table_renames import table_of
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion, Converter
 from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, hinted_types
 from streamkeep.datatypes.inference import Shape
@@ -61,14 +62,12 @@ class Layout:
     time_formats: TimeFormats = None
     default_decimal: ColumnType = UNDECLARED
 
-    @property
-    def keeps_names(self) -> bool:
-        """Whether a folder's names are followed. Text files without schemas take any fields as they are."""
-        return self.file_format == "parquet" or self.has_schemas
+    def keeps_names(self, records: Sequence[Record]) -> bool:
+        """Return whether fields get the folder's names. In text files, only those with a schema do."""
+        return self.file_format == "parquet" or self.has_schemas or any(map(table_of, records))
 
-    @property
-    def needs_catalog(self) -> bool:
-        return self.keeps_names or any(level.needs_field for level in self.levels)
+    def needs_catalog(self, records: Sequence[Record]) -> bool:
+        return self.keeps_names(records) or any(level.needs_field for level in self.levels)
 
     def arrange(self, records: Sequence[Record], folder: FolderColumns, sink: str) -> Contents:
         """Group the records by output folder, and choose columns that merge with those of `folder`.
@@ -85,7 +84,9 @@ class _Flush:
         self._records = records
         self._before, self._folder = folder, folder.draft()
         self._choice = ColumnChoice(self._folder, layout.default_decimal, sink)
-        self._rows = Rows(self._folder if layout.keeps_names else None, metadata=layout.metadata)
+        self._rows = Rows(
+            self._folder if layout.keeps_names(records) else None, layout.declared, metadata=layout.metadata
+        )
         self._folders: defaultdict[str, list[Record]] = defaultdict(list)
         self._rejected: defaultdict[str, list[int]] = defaultdict(list)
         self._names: dict[str, None] = {}

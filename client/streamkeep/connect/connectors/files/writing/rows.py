@@ -6,12 +6,13 @@ in chunks for each step.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from streamkeep.connect import Record
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
+from streamkeep.connect.connectors.files.writing.table_renames import follow_table, table_of
 from streamkeep.connect.records import DecodedRecord, JsonKey
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import TEXT, TYPES_HEADER, ColumnType, published_types
@@ -35,10 +36,11 @@ METADATA = {
 class Rows:
     """Without a `folder`, fields keep their names. `metadata` says whether rows get the metadata columns."""
 
-    def __init__(self, folder: FolderColumns | None, *, metadata: bool) -> None:
+    def __init__(self, folder: FolderColumns | None, declared: Collection[str], *, metadata: bool) -> None:
         self.metadata: dict[str, ColumnType] = dict(METADATA) if metadata else {}
         """The columns that are added to the records' fields."""
         self._folder = folder
+        self._declared = declared
         self._takes_tombstones = metadata
         self._renamings: dict[object, Renaming] = {}
 
@@ -65,7 +67,10 @@ class Rows:
         changes, header = changes_of(record), record.headers and dict(record.headers).get(TYPES_HEADER)
         key = (header or None, changes.record_type, changes.wrapper, changes.is_final, *changes.aliases)
         if key not in self._renamings:
-            self._renamings[key] = Renaming(self._folder, published_types(record.headers), changes)
+            published = published_types(record.headers)
+            if published and (table := table_of(record)):
+                follow_table(self._folder, table, published.members, self._declared)
+            self._renamings[key] = Renaming(self._folder, published, changes)
         return self._renamings[key]
 
     def row(self, record: Record) -> dict[str, Any]:

@@ -56,6 +56,8 @@ async def survey(destination: Destination, topic: str, file_format: str, context
 
 def _add_file(columns: FolderColumns, types: dict[str, ColumnType], *, has_types: bool) -> Iterable[str]:
     """Add the columns of a file that is newer than all so far. Yield those that do not merge."""
+    if fields := [name for name in types if not name.startswith("_")]:
+        columns.tables[""] = fields
     for name, column_type in types.items():
         own = with_nulls(column_type)
         columns.names.update((path, path[-1]) for path, _ in parts_of(own, (name,)))

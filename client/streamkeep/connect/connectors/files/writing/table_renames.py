@@ -1,0 +1,55 @@
+"""Recognizes the renamed columns of a database table by their places. No I/O.
+
+PostgreSQL's changes do not say that a column was renamed. But a renamed column keeps its place, whereas a new
+one always comes last.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from difflib import SequenceMatcher
+
+from streamkeep.connect import Record, Refused
+from streamkeep.connect.connectors.files.writing.column_choice import declarable
+from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.datatypes.declarations import ColumnType
+
+
+def table_of(record: Record) -> str:
+    """Return the connector and table of a record from the `postgres` source, or "" for another."""
+    headers = dict(record.headers)
+    return (headers.get("source") or b"").decode(errors="replace") if "lsn" in headers else ""
+
+
+def follow_table(
+    folder: FolderColumns, table: str, types: Mapping[str, ColumnType], declared: Collection[str]
+) -> None:
+    """Note a table's columns in `folder`, where a renamed one gets the place of its earlier name.
+
+    Raises Refused if a column may as well be new, unless it is `declared`.
+    """
+    names = list(types)
+    before = folder.tables.get(table) or folder.tables.get("", [])
+    after = [folder.names.get((name,), name) for name in names]
+    if table in folder.tables and all((name,) in folder.names for name in names):
+        # Another partition may still have older records, so a dropped column does not come back.
+        folder.tables[table] = [each for each in before if each in after]
+        return
+    for _, start, end, first, last in SequenceMatcher(None, before, after, autojunk=False).get_opcodes():
+        gone = [each for each in before[start:end] if each not in after]
+        new = [each for each in names[first:last] if (each,) not in folder.names]
+        if len(gone) == len(new) and last < len(after):
+            folder.names.update(((name,), column) for name, column in zip(new, gone, strict=True))
+        elif gone and (unclear := [each for each in new if each not in declared]):
+            raise _ambiguous(gone[0], unclear[0], types[unclear[0]])
+    folder.tables[table] = [folder.names.get((name,), name) for name in names]
+
+
+def _ambiguous(gone: str, new: str, column_type: ColumnType) -> Refused:
+    old_name, new_name = (json.dumps(each, ensure_ascii=False) for each in (gone, new))
+    return Refused(
+        f"the table's column {gone!r} is gone, and {new!r} has taken its place. If it was renamed, add a "
+        f"`rename` transform that has `fields = {{ {new_name} = {old_name} }}`. If it is a new column, set "
+        f'`columns = {{ {new_name} = "{declarable(column_type)}" }}`'
+    )
