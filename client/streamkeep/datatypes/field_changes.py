@@ -28,6 +28,8 @@ class FieldChanges(NamedTuple):
     """The name of the type that the value was written as. Only sinks that trace schemas get it."""
     nested_aliases: Callable[[FieldPath], Sequence[str]] | None = None
     """Returns the other names that a nested field has had. Only sinks that trace schemas get it."""
+    names_by_age: Sequence[str] = ()
+    """For those sinks, the top-level names of all versions, in the order in which they first appeared."""
 
     def renamed(self, names: Mapping[str, str]) -> FieldChanges:
         """Return the changes after a user has given fields these new names, which replace earlier ones."""

@@ -3,7 +3,6 @@
 import json
 import re
 from datetime import timedelta
-from decimal import Decimal
 
 import pytest
 
@@ -99,7 +98,7 @@ async def test_a_renamed_field_keeps_its_column(delivery, target):
         delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
         await delivery.run(order(registry, 1, "amount"))
         await delivery.run(order(registry, 2, "total", aliases=["amount"]))
-    assert delivery.rows() == [(1, Decimal(5)), (2, Decimal(5))]
+    assert delivery.rows() == [(1, 5, "Order"), (2, 5, "Order")]
 
 
 @POSTGRESQL

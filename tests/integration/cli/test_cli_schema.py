@@ -121,7 +121,7 @@ def test_deletion_is_soft_unless_it_is_permanent_and_a_dangerous_context_asks(us
 
 def test_control_characters_in_a_schema_do_not_reach_the_terminal(user):
     for doc in ("a", "\x1b[2J\x9b"):
-        text = f'syntax = "proto3"; // {doc}\nmessage M {{ int32 n = {len(doc)}; }}'
+        text = f'syntax = "proto3"; // {doc}\nmessage M {{ int32 n{len(doc)} = {len(doc)}; }}'
         user.schema("register", user.subject, user.file(text, ".proto"))
     assert b"\\x1b[2J\\x9b" in user.schema("diff", user.subject).out
 

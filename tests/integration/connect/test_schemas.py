@@ -150,6 +150,7 @@ async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, 
 @pytest.mark.parametrize("ids", [("a", '"b"'), (1, 2)])
 def test_decoded_keys_upsert_and_delete_rows_that_verify_accepts(cluster, registry, sink, tmp_path, ids):
     database, value = SqliteFile(tmp_path / "copy.db"), sales.sale(registry)
+    database.sql("create table sales (id primary key, price text)")  # No number of SQLite holds that price.
     gone, kept = (sales.key(registry, each) for each in ids)
     config = {"url": database.url, "table": "sales", "key": ["id"], "auto_create": True}
     definition = asyncio.run(sink("sql", [(gone, value), (kept, value), (gone, None)], **config))
@@ -188,7 +189,7 @@ def test_verify_accepts_a_row_under_the_middle_name_of_a_field(cluster, registry
     definition = asyncio.run(sink("sql", [(b"1", value)], **config))
     asyncio.run(testing.run_once(cluster.bootstrap, definition))
     registry.add("sales", schema("total", "amt", "amount"))
-    assert "1 of the rows of sales match their records, but" in verified(cluster, definition, tmp_path).err
+    assert "No differences" in verified(cluster, definition, tmp_path).err
     database.sql("update sales set amount = 5")
     assert "found 1 difference" in verified(cluster, definition, tmp_path, expect=10).err
 

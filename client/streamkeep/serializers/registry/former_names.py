@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -11,6 +11,7 @@ from streamkeep._schema_formats.avro.types import Type
 from streamkeep.datatypes.field_changes import FieldChanges, FieldPath
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.history import Reader
+from streamkeep.serializers.registry.protobuf_numbers import generations
 
 
 def tracing(reader: Reader, own: Any, versions: Sequence[Any], names: Collection[str]) -> Reader:
@@ -42,7 +43,7 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
     """Return a reader for the format `own` that reports all the other names that each field has had."""
 
     @cache
-    def names_in(type_name: str) -> tuple[dict[str, list[str]], Callable[[FieldPath], Sequence[str]]]:
+    def names_in(type_name: str) -> FieldChanges:
         if isinstance(own, AvroFormat):
             records = [each for version in versions for each in _avro_records(version.type)]
             names = _linked(type_name, [{each.name, *each.aliases} for each in records])
@@ -51,14 +52,21 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
                 it for each in records if each.name in names or not is_union for it in _avro_fields(each)
             ]
         else:
-            messages = filter(None, (each.message_named(type_name) for each in versions))
-            fields = [it for each in messages for it in _protobuf_fields(each)]
+            pairs = zip(versions, generations([each.numbering for each in versions]), strict=True)
+            fields = [
+                it for each, reused in pairs for it in _protobuf_fields(each.message_named(type_name), reused)
+            ]
         aliases = {it.name: others for it in fields if (others := _other_names(fields, (it.name,)))}
-        return aliases, cache(partial(_other_names, fields))
+        by_age = tuple(dict.fromkeys(each.name for each in fields))
+        return FieldChanges(aliases, nested_aliases=cache(partial(_other_names, fields)), names_by_age=by_age)
 
     def changes(payload: bytes) -> FieldChanges:
-        found, (traced, nested) = reader.changes(payload), names_in(reader.type_name(payload))
-        return found._replace(aliases={**found.aliases, **traced}, nested_aliases=nested)
+        found, traced = reader.changes(payload), names_in(reader.type_name(payload))
+        return found._replace(
+            aliases={**found.aliases, **traced.aliases},
+            nested_aliases=traced.nested_aliases,
+            names_by_age=traced.names_by_age,
+        )
 
     return reader._replace(changes=changes) if len(versions) > 1 else reader
 
@@ -99,11 +107,19 @@ def _avro_fields(schema: Type) -> list[_Field]:
     ]
 
 
-def _protobuf_fields(message: Any) -> list[_Field]:
+def _protobuf_fields(message: Any, reused: Mapping[tuple[str, int], int]) -> list[_Field]:
+    """A number that has been reused marks another field, and so gets a leading zero each time."""
     if message is not None and message.GetOptions().map_entry:
         message = message.fields_by_number[2].message_type
     fields = message.fields if message is not None else ()
-    return [_Field(it.name, {str(it.number)}, partial(_protobuf_fields, it.message_type)) for it in fields]
+    return [
+        _Field(
+            it.name,
+            {"0" * reused.get((message.full_name, it.number), 0) + str(it.number)},
+            partial(_protobuf_fields, it.message_type, reused),
+        )
+        for it in fields
+    ]
 
 
 def _avro_names(versions: Sequence[Any]) -> Iterator[set[str]]:

@@ -38,23 +38,29 @@ def renamed_numbers(own: Numbering, newest: Numbering) -> set[tuple[str, int]]:
 
 def reused_numbers(versions: Sequence[Numbering]) -> set[tuple[str, int]]:
     """Return those renamed numbers of the first version that mean something else in the last one."""
-    return {
-        (owner, number)
-        for owner, number in renamed_numbers(versions[0], versions[-1])
-        if not _is_only_renamed(number, [each[owner] for each in versions if owner in each])
-    }
+    last = generations(versions)[-1]
+    return {each for each in renamed_numbers(versions[0], versions[-1]) if last[each]}
 
 
-def _is_only_renamed(number: int, versions: Sequence[Mapping[int, str]]) -> bool:
-    """A rename is a step between adjacent versions, in which neither name belongs to another number."""
-    name, previous = versions[0][number], versions[0]
-    for names in versions[1:]:
-        if (later := names.get(number, name)) != name:
-            if number not in previous or name in names.values() or later in previous.values():
-                return False
-            name = later
-        previous = names
-    return True
+def generations(versions: Sequence[Numbering]) -> list[dict[tuple[str, int], int]]:
+    """Return for each version how often each of its types' numbers had been reused by then.
+
+    A new name is only a rename if the previous version has the number, and neither name belongs to another.
+    """
+    result = []
+    holders: dict[tuple[str, int], tuple[str, int]] = {}
+    latest: dict[str, Mapping[int, str]] = {}
+    for version in versions:
+        for owner, names in version.items():
+            previous, latest[owner] = latest.get(owner, {}), names
+            for number, name in names.items():
+                old, generation = holders.get((owner, number), (name, 0))
+                is_reused = old != name and (
+                    number not in previous or old in names.values() or name in previous.values()
+                )
+                holders[owner, number] = name, generation + is_reused
+        result.append({place: generation for place, (_, generation) in holders.items()})
+    return result
 
 
 def renumber(files: Sequence[FileDescriptorProto], reused: set[tuple[str, int]], own: Numbering) -> None:

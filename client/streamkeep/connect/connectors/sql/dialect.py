@@ -89,6 +89,10 @@ class Dialect:
     def create(self, table: sa.Table) -> None:
         table.create(self._connection)
 
+    def has_member(self, table: str, column: str, path: str) -> bool:  # noqa: ARG002 - no portable query
+        """Return whether a row of a JSON column is known to have a member at this SQL/JSON path."""
+        return False
+
     def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
         """Remember for which types the table `name` has got these columns, if the database can."""
 

@@ -13,6 +13,10 @@ from streamkeep.connect.records import DecodedRecord, JsonKey, Record
 from streamkeep.datatypes.branches import BRANCH_FIELD
 from streamkeep.datatypes.field_changes import FieldChanges
 
+RECORD_TYPE = "_record_type"
+
+_encode = msgspec.json.encode
+
 
 def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) -> Entry:
     """Unwrap a union's record, find columns by fields' aliases, and drop defaults that have no column.
@@ -35,7 +39,32 @@ def fitted(table: Table, entry: Entry, record: Record, *, adds_columns: bool) ->
                 fields[alias] = fields.pop(name)
             elif name in changes.added and not adds_columns:
                 del fields[name]
-    return Entry(entry.position, key, fields)
+    entry = Entry(entry.position, key, fields)
+    return with_record_type(entry, record) if RECORD_TYPE in table.columns else entry
+
+
+def with_record_type(entry: Entry, record: Record) -> Entry:
+    """Add the name of the record's type, without which a payment and a refund can be equal rows."""
+    if entry.fields is None or not (name := record_type_of(record)):
+        return entry
+    return entry._replace(fields=entry.fields | {RECORD_TYPE: entry.fields.get(RECORD_TYPE) or _encode(name)})
+
+
+def record_type_of(record: Record) -> str:
+    return record.value_changes.record_type if isinstance(record, DecodedRecord) else ""
+
+
+def taken_column(table: Table, entry: Entry, record: Record) -> tuple[str, str] | None:
+    """Return a renamed field and its column, if a newer field has taken the name of that column."""
+    if not (isinstance(record, DecodedRecord) and (fields := entry.fields)) or record.value_changes.is_final:
+        return None
+    by_age = record.value_changes.names_by_age
+    for name, aliases in record.value_changes.aliases.items():
+        if name in fields and name in by_age and not table.column_of(name):
+            for alias in by_age[: by_age.index(name)]:
+                if alias in aliases and alias in fields and (column := table.column_of(alias)):
+                    return name, column
+    return None
 
 
 def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:

@@ -16,6 +16,7 @@ import sqlalchemy as sa
 from streamkeep.connect import Record, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.settings import quote, quote_all
 from streamkeep.connect.connectors.sql.dialect import Dialect, binary_of
+from streamkeep.connect.connectors.sql.engine import without_timeout
 from streamkeep.connect.connectors.sql.literals import (
     TIME_OUTPUTS,
     array_literal,
@@ -225,6 +226,11 @@ class PostgresDialect(Dialect):
         target = self._qualified(table.name)
         for name in self._texts(_COMMENTED_KEY, target, ""):
             self._cursor.execute(f"comment on constraint {quote(name)} on {target} is '{_OWN_KEY}'")
+
+    def has_member(self, table: str, column: str, path: str) -> bool:
+        rows = f"select from {self._qualified(table)} where to_jsonb({quote(column)}) @? $1::jsonpath"
+        with without_timeout(self._connection):
+            return self._cursor.execute(f"select exists({rows})", [path]).fetchone() == (True,)
 
     def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
         for column in columns:

@@ -31,6 +31,7 @@ class Sql(Settings, TransactionalSink):
     """Writes JSON records as rows to PostgreSQL, MySQL, MariaDB, SQLite or another database, exactly once."""
 
     identity_settings = ("table", "schema")
+    traces_schemas = True
     retired_settings = ("types",)
 
     def __post_init__(self) -> None:
@@ -86,7 +87,13 @@ class Sql(Settings, TransactionalSink):
                     continue
                 try:
                     yield SinkTable(
-                        reader, own, settings=self, transforms=transforms, client=client, thread=thread
+                        reader,
+                        own,
+                        settings=self,
+                        writer=self._writer,
+                        transforms=transforms,
+                        client=client,
+                        thread=thread,
                     )
                 finally:
                     thread.run(reader.close)

@@ -16,6 +16,7 @@ from streamkeep.connect.connectors.sql.fitting import fitted
 from streamkeep.connect.connectors.sql.reading import TableReader
 from streamkeep.connect.connectors.sql.rows import Entry, Run, parse, plan_runs
 from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.connect.connectors.sql.writer import Writer
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.dead_letters import transform_all
 from streamkeep.connect.verification.ledger import ANY, DELETED, UNREADABLE, digest
@@ -64,6 +65,7 @@ class SinkTable(ComparedTable):
         topics: Sequence[str],
         *,
         settings: Settings,
+        writer: Writer,
         transforms: Sequence[Transform],
         client: Client,
         thread: RealWorker,
@@ -74,6 +76,7 @@ class SinkTable(ComparedTable):
             self.notes = [f"Row-level security may hide rows of {self.name} from this role."]
         self._reader = reader
         self._settings = settings
+        self._writer = writer
         self._transforms = transforms
         self._client = client
         self._thread = thread
@@ -132,6 +135,7 @@ class SinkTable(ComparedTable):
         """Return each record's row key and hash, after the database has converted its values. Rows with the
         same columns are converted in one query."""
         table, adds = self._reader.table, self._settings.auto_create
+        entries = self._writer.with_member_names(table, entries, records)
         entries = [fitted(table, each, records[each.position], adds_columns=adds) for each in entries]
         runs = plan_runs(table, entries, self._settings)
         by_columns: dict[tuple[str, ...], list[tuple[object, ...]]] = {}

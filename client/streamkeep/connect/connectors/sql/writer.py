@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -23,10 +24,14 @@ from streamkeep.connect.connectors.sql.engine import (
 from streamkeep.connect.connectors.sql.fitting import (
     fitted,
     for_new_table,
+    record_type_of,
+    taken_column,
     unfilled_columns,
+    with_record_type,
     with_written_names,
 )
 from streamkeep.connect.connectors.sql.keys import in_quotes, other_row_key, wider_key
+from streamkeep.connect.connectors.sql.member_names import MemberNames
 from streamkeep.connect.connectors.sql.mysql import MysqlDialect
 from streamkeep.connect.connectors.sql.new_columns import new_columns
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
@@ -73,6 +78,9 @@ class Writer:
         self._unfilled: set[tuple[str, str, str]] = set()
         self._without_quotes: set[str] = set()
         """The tables that were found to have no key in quotes."""
+        self._member_names = MemberNames()
+        self._record_types: dict[str, set[str]] = defaultdict(set)
+        """By table."""
         self._context = context
         self._begun: set[str] = set()
         """The tables that have existed, or whose topics the connector had read before this run."""
@@ -153,6 +161,17 @@ class Writer:
         keyed = self._keyed(table)
         return READERS[self._engine.name](self._engine.connect(), self._settings.schema, keyed, self._offsets)
 
+    def with_member_names(
+        self, table: Table, entries: Sequence[Entry], records: Sequence[Record]
+    ) -> list[Entry]:
+        """For `verify`, give the members of documents the names that `write` would."""
+
+        def has_member(name: str, column: str, path: str) -> bool:
+            with self._engine.begin() as connection:
+                return self._dialect(connection).has_member(name, column, path)
+
+        return self._member_names.fitted(table, entries, records, has_member)
+
     def delete_offsets(self) -> None:
         with self._engine.begin() as connection:
             self._offsets.delete(connection)
@@ -220,7 +239,7 @@ class Writer:
         ]
         table = self._look_up_target(connection, name)
         if self._settings.schema_registry:
-            entries = self._fitted(name, table, entries, records)
+            entries = self._fitted(connection, name, table, entries, records)
         if self._settings.auto_create and self._extend(connection, name, table, entries, records):
             if table is None and name in self._begun:
                 self._notice_recreated(name)
@@ -324,14 +343,50 @@ class Writer:
         self._without_quotes.add(table.name)
 
     def _fitted(
-        self, name: str, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
+        self,
+        connection: sa.Connection,
+        name: str,
+        table: Table | None,
+        entries: Sequence[Entry],
+        records: Sequence[Record],
     ) -> list[Entry]:
+        """Fit records that a registry has decoded to the table's names."""
         if table is None:
             key = self._key(name, ())
-            return [for_new_table(key, each, records[each.position], self._settings) for each in entries]
+            own = (for_new_table(key, each, records[each.position], self._settings) for each in entries)
+            return [with_record_type(each, records[each.position]) for each in own]
         table, adds = self._keyed(table), self._settings.auto_create
+        self._warn_of_unfilled_columns(table, entries, records)
+        entries = self._member_names.fitted(table, entries, records, self._dialect(connection).has_member)
+        entries = [fitted(table, each, records[each.position], adds_columns=adds) for each in entries]
+        if adds:
+            self._reject_taken_columns(connection, table, entries, records)
+            self._record_types[name].update(record_type_of(records[each.position]) for each in entries)
+            if len(self._record_types[name] - {""}) > 1:  # The table may lack the column, and gets it now.
+                entries = [with_record_type(each, records[each.position]) for each in entries]
+        return [with_written_names(table, each, records[each.position]) for each in entries]
+
+    def _reject_taken_columns(
+        self, connection: sa.Connection, table: Table, entries: Sequence[Entry], records: Sequence[Record]
+    ) -> None:
+        for entry in entries:
+            if taken := taken_column(table, entry, records[entry.position]):
+                field, column = taken
+                names = connection.dialect.identifier_preparer
+                target = names.format_table(sa.table(table.name, schema=self._settings.schema))
+                raise Refused(
+                    f"the column {column!r} of the table {table.name} has the values of the field {field!r}, "
+                    "which was renamed, and a new field has taken that name. To keep the two apart, run: "
+                    f"ALTER TABLE {target} RENAME COLUMN {names.quote(column)} TO {names.quote(field)};"
+                )
+
+    def _warn_of_unfilled_columns(
+        self, table: Table, entries: Sequence[Entry], records: Sequence[Record]
+    ) -> None:
         unfilled = {
-            (name, *it) for each in entries for it in unfilled_columns(table, each, records[each.position])
+            (table.name, *it)
+            for each in entries
+            for it in unfilled_columns(table, each, records[each.position])
         }
         for names in sorted(unfilled - self._unfilled):
             log.warning(
@@ -340,8 +395,6 @@ class Writer:
                 *names,
             )
         self._unfilled |= unfilled
-        own = (fitted(table, each, records[each.position], adds_columns=adds) for each in entries)
-        return [with_written_names(table, each, records[each.position]) for each in own]
 
     def _warn_of_rounding(self, table: Table, entries: Sequence[Entry]) -> None:
         """Warn, once for each column, of values that have more digits than the column keeps."""

@@ -66,14 +66,12 @@ class CsvParser:
         ):
             fields.pop()
         data = [row for row in fields if not row.is_blank]
-        if not final and data and self._may_be_total(data[-1]):
+        if not final and self._may_end_in_total(data):
             del fields[fields.index(data.pop()) :]  # It is data if another row follows.
         if not (self.table or data or final):
             return [], 0  # what looks like the header may turn out to be a title
         self.empty_rows += sum(_is_empty(row, table) for row in fields if row.start >= skipped)
-        totals = self._last_row_errors(data[-1], table, first_line) if final and data else {}
-        if totals and self._options.total_row == "skip":
-            data.pop()
+        totals = self._take_total(data, table, first_line) if final else {}
         values, errors = self._convert(table, data, texts, totals)
         for row in data:
             if row.start in errors:
@@ -129,18 +127,25 @@ class CsvParser:
                 f"which is not among {excerpt(', '.join(table.names))}"
             )
 
-    def _may_be_total(self, row: Fields) -> bool:
-        return self._options.total_row != "keep" and not row.malformed and may_be_total(row.cells)
+    def _may_end_in_total(self, data: list[Fields]) -> bool:
+        if self._options.total_row == "keep" or not data:
+            return False
+        return not data[-1].malformed and may_be_total(data[-1].cells)
 
-    def _last_row_errors(self, row: Fields, table: Table, first_line: int) -> dict[int, str]:
-        """Return an error under the index of the row's line, if it looks like a row of totals."""
-        if not self._may_be_total(row):
+    def _take_total(self, data: list[Fields], table: Table, first_line: int) -> dict[int, str]:
+        """If the file's last row looks like a total, remove it from `data` if that is wanted, or else return
+        an error under the index of its line."""
+        if not self._may_end_in_total(data):
             return {}
+        row = data[-1]
         if has_total_label(row.cells):
             reason = "by its label"
         elif len(row.cells) >= len(table.names) and (column := self._find_sum(first_line + row.start)):
             reason = f"since it has the sum of the column {excerpt(column)}"
         else:
+            return {}
+        if self._options.total_row == "skip":
+            data.pop()
             return {}
         return {
             row.start: f"{TOTALS} {reason}: {excerpt(table.delimiter.join(row.cells))}; "

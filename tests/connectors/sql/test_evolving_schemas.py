@@ -1,0 +1,67 @@
+"""One column, or one member of a document, has all the values of a field, whatever it is called now."""
+
+import json
+import re
+
+import pytest
+
+from streamkeep.connect import Refused
+from tests.support import sales
+from tests.support.schema_registry import MockRegistry, compiled_protobuf
+
+pytestmark = pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+
+
+@pytest.fixture
+def send(delivery):
+    with MockRegistry() as registry:
+        delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
+
+        def record(number, schema, value):
+            if isinstance(schema, str):
+                proto = compiled_protobuf(f'syntax = "proto3"; message Order {{ {schema} }}')
+                return b"%d" % number, sales.encoded(registry, proto, json.dumps(value), "PROTOBUF")
+            return b"%d" % number, sales.encoded(registry, schema, json.dumps(value))
+
+        yield lambda *records: delivery.run(*(record(*each) for each in records))
+
+
+def avro(name, *fields):
+    return {"type": "record", "name": name, "fields": [{"type": "long", **each} for each in fields]}
+
+
+async def test_a_protobuf_field_keeps_its_column_unless_its_number_is_reused(send, target):
+    await send((1, "int64 discount = 1;", {"discount": 5}))
+    await send((2, "int64 rebate = 1;", {"rebate": 6}))
+    await send((3, "reserved 1;", {}))
+    await send((4, "int64 tax = 1;", {"tax": 19}))
+    assert target.sql("select sum(discount), sum(tax) from items") == [(11, 19)]
+
+
+async def test_a_renamed_member_keeps_its_name_in_documents(send, target):
+    def lines(name):
+        return f"message L {{ int64 {name} = 1; }} repeated L many = 1; map<string, L> named = 2; L one = 3;"
+
+    for number, name in enumerate(("cents", "amount", "total")):
+        await send((number, lines(name), {"many": [{name: 1}], "named": {"a": {name: 2}}, "one": {name: 3}}))
+    row = [{"cents": 1}], {"a": {"cents": 2}}, {"cents": 3}
+    assert target.sql("select many, named, one from items") == [row] * 3
+
+
+async def test_a_new_field_does_not_continue_the_column_of_a_renamed_one(send, target):
+    await send((1, avro("O", {"name": "a"}), {"a": 1}))
+    await send((2, avro("O", {"name": "b", "aliases": ["a"]}), {"b": 2}))
+    with pytest.raises(Refused, match="the field 'b'") as stop:
+        await send((3, avro("O", {"name": "b"}, {"name": "a", "default": 0}), {"b": 3, "a": 100}))
+    target.sql(re.search("ALTER TABLE .*?;", str(stop.value))[0])
+    await send()
+    assert target.sql("select sum(b), sum(a) from items") == [(6, 100)]
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_rows_of_several_record_types_say_which_they_are(send, target, is_new):
+    payment, refund = (avro(name, {"name": "cents"}) for name in ("shop.Payment", "shop.Refund"))
+    if not is_new:
+        target.sql("create table items (id bigint primary key, cents bigint)")
+    await send((1, payment, {"cents": 5}), (2, refund, {"cents": 5}))
+    assert target.sql("select _record_type from items order by id") == [("shop.Payment",), ("shop.Refund",)]
