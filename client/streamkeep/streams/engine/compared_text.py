@@ -79,7 +79,7 @@ class Comparisons(Operator):
             self.check(batch.values)
 
     def check(self, values: Sequence[Any]) -> None:
-        rows, texts = [each for each in values if each is not None], set[str]()
+        rows, texts = list(filter(None, values)), set[str]()
         for function in _compared(self.step):
             # The step itself applies the error policy to a row for which the function fails.
             for value in rows if function is None else map_column(function, rows)[0]:

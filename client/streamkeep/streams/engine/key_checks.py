@@ -106,17 +106,16 @@ class KeyPlaces:
         self._app = options.name
         self._partitions = partitions
         self.readers = list(map(_readers, step.inputs))
-        roles = {each.role for side in self.readers for each in side}
-        self.is_repartitioned = Role.RECEIVE in roles
-        joins_source = len(step.inputs) > 1 and Role.SOURCE in roles
+        self._topics = [each.topic for each in _readers(step) if each.role is Role.SOURCE]
+        self.is_repartitioned = len(_readers(step)) > len(self._topics)
+        joins_source = len(step.inputs) > 1 and bool(self._topics)
         self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)
-        self._topics = [each.topic for side in self.readers for each in side if each.role is Role.SOURCE]
-        self._is_vouched = all(ONE_PARTITIONER + each in options.accepted for each in self._topics)
+        self._accepted = options.accepted
         first, *others = step.inputs
         is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
         self.is_needed = partitions > 1 and (
-            self._is_strict or is_placed_by_producers(step) or (Role.SOURCE in roles and not is_checked)
+            self._is_strict or is_placed_by_producers(step) or (bool(self._topics) and not is_checked)
         )
         """False if the keys cannot be misplaced, or an earlier step has checked them."""
         # Topics of rows are not recognized as such if they were empty at the start.
@@ -129,7 +128,7 @@ class KeyPlaces:
         distinct = dict.fromkeys(keys)
         if len(self._step.inputs) > 1 and self._step.key.null_key:  # It matches nothing, wherever it is.
             distinct.pop(self._step.key.null_key, None)
-        if self._is_strict or not self._is_vouched:
+        if self._is_strict or any(ONE_PARTITIONER + each not in self._accepted for each in self._topics):
             if stray := self.watch.stray(distinct, partition):
                 raise self._stray_error(*stray, partition, side)
         elif evidence := self.watch.conflict(distinct, partition):

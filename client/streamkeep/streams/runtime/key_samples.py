@@ -127,9 +127,9 @@ async def check_new_steps(client: Client, plan: Plan, options: Options) -> None:
     for step in (each for each in new if each.role is Role.LOOKUP and goes_by_timestamps(each)):
         for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
             batches = await _read(client, table, plan.existing.get(table, 0), 1)
-            headers = [it for each in batches for it in each.headers.values() if is_captured(it)]
+            headers = list(filter(is_captured, (it for each in batches for it in each.headers.values())))
             if headers and await _is_written_by_join(client, table):
-                headers = [[*each, JOINED] for each in headers]
+                headers = [[*headers[0], JOINED]]
             refusals += refusals_of_captured_join(step, headers)
     refuse(refusals)
 
