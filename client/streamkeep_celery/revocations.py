@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import struct
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -16,8 +15,8 @@ from typing import Any
 RETRY_GRACE_MS = 3 * 3_600_000
 """A revoked id also covers a task that is sent this much later, such as a retry, as it does in Celery."""
 
-_ENTRY = struct.Struct("12sI")
-"""The digest of a key, and the time of its revocation in seconds."""
+_DIGEST_BYTES, _TIME_BYTES = 10, 6
+"""An entry is the digest of a key, and the time of its revocation in milliseconds."""
 
 
 def keys_of_command(command: object) -> list[bytes]:
@@ -43,7 +42,7 @@ class Revocations:
 
     def add(self, key: bytes, time_ms: int) -> None:
         bucket, digest = _place(key)
-        self._buckets[bucket] += _ENTRY.pack(digest, min(max(-(-time_ms // 1_000), 0), 2**32 - 1))
+        self._buckets[bucket] += digest + min(max(time_ms, 0), 256**_TIME_BYTES - 1).to_bytes(_TIME_BYTES)
 
     def cover(self, task: Mapping[str, Any], sent_ms: int) -> bool:
         """Return whether the task with these fields, which was sent at this time, is revoked."""
@@ -58,12 +57,13 @@ class Revocations:
         bucket, digest = _place(key)
         entries = self._buckets.get(bucket, b"")
         latest = entries.rfind(digest)
-        return latest >= 0 and bool(_ENTRY.unpack_from(entries, latest)[1] * 1_000 >= time_ms)
+        start = latest + _DIGEST_BYTES
+        return latest >= 0 and int.from_bytes(entries[start : start + _TIME_BYTES]) >= time_ms
 
 
 def _place(key: bytes) -> tuple[int, bytes]:
     digest = hashlib.sha256(key).digest()
-    return int.from_bytes(digest[-2:]) % 4_096, digest[:12]
+    return int.from_bytes(digest[-2:]) % 4_096, digest[:_DIGEST_BYTES]
 
 
 def _key(*parts: object) -> bytes:
