@@ -3,8 +3,8 @@
 A consumer that is killed cannot delete its queue. So each notes its queue among the stored bindings, and
 deletes those that others have left.
 
-A message that arrives between the last look at a queue and its deletion goes with it, as AMQP's `auto_delete`
-allows. A worker may return under its name, so it keeps its own queue if anybody has ever sent to that.
+A message that arrives between the last look at a queue and its deletion is sent again, which brings the queue
+back. A worker may return under its name, so it keeps its own queue if anybody has ever sent to that.
 """
 
 from __future__ import annotations

@@ -8,11 +8,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from kombu.exceptions import OperationalError
 
-from streamkeep.blocking import Admin, AtTime, Client, Consumer, Deliveries, Delivery, Job, Producer
+from streamkeep.blocking import Admin, AtTime, Client, Consumer, Deliveries, Delivery, Job, Producer, Record
 from streamkeep.errors import (
     AuthorizationFailedError,
     BatchTooLargeError,
@@ -21,6 +22,7 @@ from streamkeep.errors import (
     GroupNotEmptyError,
     NotEnoughReplicasError,
     StreamkeepError,
+    TimedOutError,
     TopicExistsError,
     UnknownGroupError,
     UnknownTopicError,
@@ -36,7 +38,11 @@ LARGE_BYTES = 256 * 1024
 """A larger message is compressed. Its batch says so, and the SDK of every release reads that."""
 NOTICE_BUFFER_BYTES = 16 * 1024 * 1024
 CLOSE_TIMEOUT_MS = 2_000
-COUNT_POLLS, COUNT_POLL_S = 60, 0.05
+COPY_TIMEOUT_MS = 10_000
+"""A worker that is cut off must give up its copies before their tasks move to another worker."""
+LAST_RECORDS_MS = 2_000
+"""How long a topic is read after its deletion, unless its leader says earlier that it is gone."""
+POLLS, POLL_S = 150, 0.02
 
 _logger = logging.getLogger(__name__)
 
@@ -56,6 +62,9 @@ class Topics:
         self._admin = Admin(client)
         self._producer = Producer(client, **producer_options)
         self._compressing = Producer(client, **{**producer_options, "compression": "zstd"})
+        self._copying = Producer(
+            client, **{**producer_options, "compression": "zstd", "delivery_timeout_ms": COPY_TIMEOUT_MS}
+        )
         # Events have their own buffer, so that they can never leave a task without room.
         self._notices = Producer(client, buffer_bytes=NOTICE_BUFFER_BYTES)
         self._is_started = self._is_dropping = False
@@ -64,7 +73,7 @@ class Topics:
     def close(self) -> None:
         # While an exception is handled, a producer reports its failures by raising that one again.
         ongoing = sys.exception()
-        for producer in (self._notices, self._compressing, self._producer):
+        for producer in (self._notices, self._copying, self._compressing, self._producer):
             # Whoever sent a task has got its outcome, and the producer has logged any lost event.
             with suppress(StreamkeepError if ongoing is None else type(ongoing), StreamkeepError):
                 producer.close(timeout_ms=CLOSE_TIMEOUT_MS)
@@ -94,9 +103,8 @@ class Topics:
         self, topic: str, jobs: Sequence[Job[bytes, bytes]], due: Sequence[datetime | None]
     ) -> int:
         """Store the jobs' values and timestamps under their ids as keys, and return the last offset."""
-        is_large = any(len(job.value or b"") > LARGE_BYTES for job in jobs)
-        (producer := self._compressing if is_large else self._producer).start()
-        deliveries = producer.send_many(
+        self._copying.start()
+        deliveries = self._copying.send_many(
             topic,
             [job.value for job in jobs],
             keys=[job.id.encode() for job in jobs],
@@ -109,7 +117,12 @@ class Topics:
 
     def find_keys(self, topic: str, keys: set[bytes], *, since_ms: int) -> set[bytes]:
         """Return those of the keys that `store_copies` has stored for jobs with timestamps since then."""
+        # A copy that is not replicated yet cannot be read, but its leader lists it with its producer.
+        producers = self._admin.describe_producers(topic, 0).producers
+        appended = max((each.last_offset + 1 for each in producers), default=0)
         with Consumer(self._client, reset="earliest") as consumer:
+            if not _soon(lambda: max(consumer.end_offsets([(topic, 0)]).values()) >= appended):
+                raise TimedOutError(f"the latest records of topic '{topic}' are not replicated yet")
             consumer.assign([(topic, 0)], start=AtTime(since_ms))
             records = consumer.records(until=consumer.end_offsets([(topic, 0)]))
             return {record.key for record in records if record.key is not None and record.key in keys}
@@ -283,46 +296,74 @@ class Topics:
         """
         ends = self._admin.list_topic_offsets([topic], "latest").values_or_raise()
         total = sum(each.offset for each in ends.values())
+
+        def is_counted() -> bool:
+            info = self._admin.describe_queue(topic)
+            return info.backlog + sum(each.read_offset for each in info.partitions) >= total
+
         with suppress(UnknownGroupError):
-            for _ in range(COUNT_POLLS):
-                info = self._admin.describe_queue(topic)
-                if info.backlog + sum(each.read_offset for each in info.partitions) >= total:
-                    return
-                time.sleep(COUNT_POLL_S)
+            _soon(is_counted)
 
     def delete_if_unused(self, queue: str, *, only_if_new: bool) -> bool:
         """Delete a queue that has no workers, unfinished tasks or dead letters. Returns whether it did.
 
         A queue is new until it gets its first task.
         """
-        topic = self._names.of_queue(queue)
-        if not self._delete_if_unused(topic, only_if_new=only_if_new):
+        if not self._delete_if_unused(queue, "", only_if_new=only_if_new):
             return False
-        return all(self._delete_if_unused(each, only_if_new=only_if_new) for each in self._sides_of(topic))
+        topic = self._names.of_queue(queue)
+        endings = self.sides([topic])[topic]
+        return all(self._delete_if_unused(queue, each, only_if_new=only_if_new) for each in endings)
 
-    def _delete_if_unused(self, topic: str, *, only_if_new: bool) -> bool:
+    def _delete_if_unused(self, queue: str, ending: str, *, only_if_new: bool) -> bool:
+        topic = self._names.of_queue(queue) + ending
         try:
             info = self._admin.describe_queue(topic)
         except UnknownGroupError:
             info = None
         if info is not None and (info.members or info.leased or info.waiting or info.blocked or info.dead):
             return False
+        latecomers: list[Record[bytes, bytes]] = []
         with suppress(UnknownTopicError):
-            # The queue's backlog would miss the latest tasks, so the topic is asked, as late as possible.
+            # The queue's backlog would miss the latest tasks, so the topic is asked.
+            listed = self._admin.list_topic_offsets([topic], "latest").values_or_raise()
+            ends = {partition: each.offset for partition, each in listed.items()}
             if info is None or only_if_new:
                 unread = self._stored_records(topic)
             else:
-                ends = self._admin.list_topic_offsets([topic], "latest").values_or_raise().values()
-                unread = sum(each.offset for each in ends) - sum(each.read_offset for each in info.partitions)
+                unread = sum(ends.values()) - sum(each.read_offset for each in info.partitions)
             if unread:
                 return False
-            self._admin.delete_topic(topic)
-        # The work queue goes last. Without it, the topic's finished tasks would run again.
+            with Consumer(self._client, reset="earliest", idle_timeout_ms=LAST_RECORDS_MS) as watcher:
+                # No request deletes a topic only if it is empty. So it is read until it is gone.
+                watcher.assign(ends)
+                if not _soon(lambda: None not in map(watcher.lag, ends)) or any(map(watcher.lag, ends)):
+                    return False
+                self._admin.delete_topic(topic)
+                latecomers.extend(watcher)  # It keeps what it has read when the topic's end is raised.
+        try:
+            return self._delete_work_queue(topic) and not latecomers
+        finally:
+            for record in latecomers:
+                self.with_queue(queue, partial(self._store_again, record), ending)
+
+    def _delete_work_queue(self, topic: str) -> bool:
+        """Call this after deleting the topic, whose finished tasks would otherwise run again."""
         try:
             self._admin.delete_queue(topic)
         except (UnknownGroupError, GroupNotEmptyError) as error:
             return isinstance(error, UnknownGroupError)  # Otherwise a new worker creates the topic again.
         return True
+
+    def _store_again(self, record: Record[bytes, bytes], topic: str) -> None:
+        self._start()
+        self._store(
+            topic,
+            record.value or b"",
+            key=record.key,
+            headers=record.headers,
+            timestamp_ms=record.timestamp_ms,
+        )
 
     def _check_not_hidden(self, topic: str) -> None:
         """A topic that ACLs hide appears to be missing. Only a client that may create it can tell."""
@@ -333,6 +374,15 @@ class Topics:
                 f"topic '{topic}' is missing or hidden by ACLs, so it was not purged; that needs the right "
                 "`delete` on it. If the queue has never been used, leave it out"
             ) from error
+
+
+def _soon(condition: Callable[[], bool]) -> bool:
+    """Wait a few seconds for the condition, and return whether it holds."""
+    for _ in range(POLLS):
+        if condition():
+            return True
+        time.sleep(POLL_S)
+    return False
 
 
 def _wait_for(delivery: Delivery | Deliveries) -> None:

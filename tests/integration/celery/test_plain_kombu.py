@@ -102,6 +102,24 @@ def test_a_temporary_queue_goes_when_it_has_neither_consumers_nor_messages(clust
     assert connection.connection.cluster.bindings.known() == set()
 
 
+def test_a_message_that_arrives_just_before_its_queue_is_deleted_stays(cluster, connection, monkeypatch):
+    queue, route = Queue("brief", "feeds", "a", auto_delete=True), {"routing_key": "a", "exchange": "feeds"}
+    delete_topic = Admin.delete_topic
+
+    def send_and_delete(admin, name):
+        monkeypatch.undo()
+        send(connection, "late", **route)
+        return delete_topic(admin, name)
+
+    with in_another_process(connection) as leaving:
+        leaving.Consumer([queue]).consume()
+        monkeypatch.setattr(Admin, "delete_topic", send_and_delete)
+    send(connection, "later", **route)
+    with in_another_process(connection) as last:
+        assert receive(last, queue, 2) == ["late", "later"]
+    assert queues_of(cluster, connection) == []
+
+
 def test_a_workers_own_queue_outlasts_it_only_if_it_has_got_tasks(cluster, connection):
     with in_another_process(connection) as worker:
         worker.Consumer([worker_direct("pod@host")]).consume()
