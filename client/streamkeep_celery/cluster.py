@@ -6,7 +6,8 @@ import atexit
 import os
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
+from weakref import WeakSet
 
 from streamkeep.blocking import Admin, Client, QueueConsumer
 from streamkeep_celery.mailboxes import Feeds
@@ -40,6 +41,10 @@ class Program:
     has_connected: bool = False
 
 
+class Closable(Protocol):
+    def close(self) -> None: ...
+
+
 THIS_PROGRAM = Program()
 _clusters: list[Cluster] = []
 
@@ -60,6 +65,8 @@ class Cluster:
         self.bindings = Bindings(self._client, self.topics)
         self.revocations = StoredRevocations(self._client, self.topics)
         self.workforce = Workforce(self._client)
+        self.intakes: WeakSet[Closable] = WeakSet()
+        """They store acknowledgements in the background, and a program may end without closing them."""
 
     @classmethod
     def of(cls, options: Options) -> Cluster:
@@ -100,6 +107,8 @@ class Cluster:
         return self.topics.with_queue(queue, start, ending)
 
     def close(self) -> None:
+        for intake in list(self.intakes):
+            intake.close()
         self.feeds.close()
         self.bindings.close()
         self.revocations.close()
@@ -110,7 +119,7 @@ class Cluster:
 
 @atexit.register
 def close_clusters() -> None:
-    """Deliver this process's last events, and close its clients."""
+    """Deliver this process's last acknowledgements and events, and close its clients."""
     while _clusters:
         if (cluster := _clusters.pop()).pid == os.getpid():
             cluster.close()

@@ -79,9 +79,16 @@ def decode(value: bytes | None) -> Envelope:
 
 
 def is_task(envelope: Envelope) -> bool:
-    """Celery's first protocol has no headers, but it gives every task these two properties."""
-    properties = envelope["properties"]
-    return "task" in envelope["headers"] or ("reply_to" in properties and "correlation_id" in properties)
+    if "task" in envelope["headers"]:
+        return True
+    # Celery's first protocol has no headers. Its tasks have these two properties, but so has any request.
+    if "reply_to" not in envelope["properties"] or "correlation_id" not in envelope["properties"]:
+        return False
+    return not _is_plain_json(envelope) or "task" in task_fields(envelope)
+
+
+def _is_plain_json(envelope: Envelope) -> bool:
+    return envelope.get("content-type") == "application/json" and "compression" not in envelope["headers"]
 
 
 def is_reply(envelope: Envelope) -> bool:
@@ -138,7 +145,7 @@ def task_fields(envelope: Envelope) -> dict[str, Any]:
     only if it is plain JSON.
     """
     headers: dict[str, Any] = envelope["headers"]
-    if "task" in headers or envelope.get("content-type") != "application/json" or "compression" in headers:
+    if "task" in headers or not _is_plain_json(envelope):
         return headers
     try:
         body = json.loads(envelope["body"])

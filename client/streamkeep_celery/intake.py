@@ -28,6 +28,8 @@ Verdict = Literal["begin", "wait", "gone"]
 MAX_TAKE = 1_000
 GATHER_S = 0.02
 """While tasks are waiting, outcomes are gathered for this long, which saves the brokers much work."""
+OTHER_SLOTS_S = 0.002
+"""How long a mark waits for those of other slots, so that they share a write."""
 OTHER_LANES_S = 1.0
 """How long a mark waits for acknowledgements in other topics, whose outage must not stop this one."""
 SURVEY_S = 5.0
@@ -115,6 +117,7 @@ class Intake:
         self._held_up: list[tuple[Lane, Task, Callable[[], None]]] = []
         self._positions = itertools.count()
         self._is_surveying = False
+        cluster.intakes.add(self)
 
     # --- for the channel ---
 
@@ -376,10 +379,13 @@ class Intake:
     def _wait_for_marks(self, lane: Lane) -> tuple[list[Task], list[Task]] | None:
         """Return the next tasks to mark, and those to acknowledge with them. None once the lane is over."""
         with self._lock:
-            lane.may_mark.wait_for(lambda: lane.is_over or lane.marks.to_mark())
-            if lane.is_over:
-                return None
-            tasks = lane.marks.to_mark()
+            tasks: list[Task] = []
+            while not tasks:  # A task can be withdrawn during the second wait.
+                lane.may_mark.wait_for(lambda: lane.is_over or lane.marks.to_mark())
+                lane.may_mark.wait_for(lambda: lane.is_over or lane.marks.is_gathered(), OTHER_SLOTS_S)
+                if lane.is_over:
+                    return None
+                tasks = lane.marks.to_mark()
             for other in [each for each in self._lanes if each is not lane and each.marks.spent]:
                 self._wait_for_spent(other)
             return tasks, list(lane.marks.spent)

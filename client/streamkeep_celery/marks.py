@@ -20,6 +20,8 @@ class Marks(Generic[T]):
         """The tasks for which a slot is waiting, and whether the cluster has the mark of each."""
         self.spent: set[T] = set()
         """The marked tasks that Celery has acknowledged, until the cluster has stored that."""
+        self._busy_slots = 0
+        """How many slots have asked for a mark in or during the last write."""
 
     def need(self, task: T) -> None:
         """Note that a slot is waiting for the task."""
@@ -31,8 +33,16 @@ class Marks(Generic[T]):
     def to_mark(self) -> list[T]:
         return [task for task, is_stored in self._is_stored.items() if not is_stored]
 
+    def is_gathered(self) -> bool:
+        """Return whether no other slot is likely to ask in a moment.
+
+        Slots with quick tasks would otherwise take turns, and each would wait for the other's write too.
+        """
+        return len(self.to_mark()) >= self._busy_slots
+
     def stored(self, tasks: list[T]) -> None:
         self._is_stored.update((each, True) for each in tasks if each in self._is_stored)
+        self._busy_slots = len(tasks) + len(self.to_mark())
 
     def finish(self, task: T, *, is_acknowledged: bool) -> None:
         if self._is_stored.pop(task, False) and is_acknowledged:

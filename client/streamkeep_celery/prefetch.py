@@ -15,8 +15,10 @@ from streamkeep_celery.sides import Rank
 Q = TypeVar("Q")
 T = TypeVar("T")
 
-WITHOUT_LIMIT = 500
-"""How many tasks may be waiting if the prefetch count is 0, which means no limit."""
+WITHOUT_LIMIT = 1
+"""How many tasks may be waiting if the prefetch count is 0, which limits no unacknowledged ones. Redis takes
+them one by one too, so that a slow consumer keeps no backlog from the others.
+"""
 AHEAD_S = 0.1
 """Storing an outcome and the next lease takes a flush, during which quick tasks would run out. So a channel
 takes as many tasks beyond its prefetch count as it has finished in this time.

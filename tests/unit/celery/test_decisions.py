@@ -92,8 +92,11 @@ def test_an_eta_is_read_as_celerys_worker_reads_it_and_never_from_a_pickle():
     noon = datetime(2030, 1, 1, 12, tzinfo=UTC)
     for eta in ("2030-01-01T12:00:00", "2030-01-01T13:00:00+01:00"):
         assert envelopes.eta_of(message(task="add", eta=eta)) == noon
-        assert envelopes.eta_of(message(f'{{"eta": "{eta}"}}')) == noon
-        assert envelopes.eta_of(message(f'{{"eta": "{eta}"}}', "application/x-python-serialize")) is None
+        assert envelopes.eta_of(message(f'{{"task": "work", "eta": "{eta}"}}')) == noon
+        assert (
+            envelopes.eta_of(message(f'{{"task": "work", "eta": "{eta}"}}', "application/x-python-serialize"))
+            is None
+        )
     for eta in (None, "soon", 5):
         assert envelopes.eta_of(message(task="add", eta=eta)) is None
 

@@ -100,3 +100,15 @@ def test_only_a_marked_task_that_celery_has_acknowledged_goes_with_the_next_mark
     marks.finish("returned", is_acknowledged=False)
     marks.finish("late", is_acknowledged=True)
     assert marks.spent == {"ran"} and marks.to_mark() == []
+
+
+def test_a_mark_waits_only_for_the_slots_that_have_just_asked_too():
+    marks = Marks()
+    marks.need(1)
+    assert marks.is_gathered()
+    marks.need(2), marks.stored([1])
+    assert not marks.is_gathered()
+    marks.need(3)
+    assert marks.is_gathered()
+    marks.stored([2, 3]), marks.need(4), marks.stored([4]), marks.need(5)
+    assert marks.is_gathered()
