@@ -17,8 +17,11 @@ def follow(copy, error):
         except psycopg.Error as failure:
             copy.history.events.append(f"the advised statement fails: {failure}")
         else:
+            if renamed := re.search(r'RENAME (?:COLUMN )?"?(\w+)"? TO "?(\w+)', statement[0]):
+                copy.new_names.setdefault(renamed[1], []).append(renamed[2])
             return "alter the table"
-    if fields := _setting("fields", error):
+    fields = _setting("fields", error)
+    if fields and ("If it was renamed" not in error or copy.history.is_one_field(*fields, *fields.values())):
         copy.definition.setdefault("transform", []).append({"type": "rename", "fields": fields})
         for old, new in fields.items():
             copy.new_names.setdefault(old, []).append(new)

@@ -61,6 +61,10 @@ class History:
     def names(self):
         return {name for each in self._fields.values() for path in each.paths for name in path}
 
+    def is_one_field(self, *names):
+        """Return whether one field has had all these names, as its owner knows."""
+        return any({path[-1] for path in each.paths} >= set(names) for each in self._fields.values())
+
     def _remember_names(self):
         for path in self._version.leaves():
             expected = self._fields.setdefault(path[-1].serial, Expected(path[-1].kind, []))
