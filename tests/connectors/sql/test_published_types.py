@@ -42,6 +42,7 @@ async def copy(delivery, types, *values, first=0):
         ("", ["2024-03-25"], "date"),
         ("", ["03:45"], "text"),
         ("", ["9.99"], "text"),
+        ("", [9, 100, "15"], "bigint"),
         ("", [2**64], "numeric"),
     ],
 )
@@ -106,6 +107,9 @@ async def test_a_renamed_field_keeps_its_column(delivery, target):
     ("before", "after", "largest"),
     [
         (("integer", 9), ("double", 26.5), "26.5"),
+        (("", 9), ("", "a"), "a"),
+        (("", "2024-03-25"), ("", "2024-03-25T08:00:00"), "2024-03-25 08:00:00"),
+        (("", "2024-03-25"), ("", "n/a"), "n/a"),
         (("", 9), ("", 26.5), "26.5"),
         (("integer", 9), ("text", "007"), "9"),
         (("text", "9"), ("decimal", "100"), "100"),
@@ -119,3 +123,13 @@ async def test_a_changed_type_stops_the_sink_with_advice_that_works(delivery, ta
     target.sql(re.search("ALTER TABLE .*?;", str(stop.value))[0])
     await copy(delivery, *before, first=2)
     assert target.sql("select max(v)::text, count(*) from items") == [(largest, 3)]
+
+
+@POSTGRESQL
+async def test_values_that_cannot_be_converted_stay_in_a_column_of_their_own(delivery, target):
+    await copy(delivery, "integer", 9)
+    with pytest.raises(Refused, match="RENAME") as stop:
+        await copy(delivery, "date", "2024-03-25", first=1)
+    target.sql(re.search("ALTER TABLE .*?;", str(stop.value))[0])
+    await copy(delivery, "date")
+    assert target.sql("select v_2, v::text from items order by id") == [(9, None), (None, "2024-03-25")]

@@ -29,7 +29,7 @@ def _item(registry, number, kind):
 
 @pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
 @pytest.mark.parametrize(
-    ("first", "second", "column"), [("bytes", "string", "binary"), ("string", "bytes", "text")]
+    ("first", "second", "column"), [("bytes", "string", "(binary|bytea)"), ("string", "bytes", "text")]
 )
 async def test_a_column_does_not_mix_strings_and_bytes(delivery, target, first, second, column):
     with MockRegistry() as registry:

@@ -86,7 +86,7 @@ def test_a_field_that_a_custom_transform_removes_does_not_return_by_its_alias(re
 
 def test_a_new_table_finds_its_key_in_an_event(registry, written):
     value = RegistrySerializer(registry.url, "sales", EVENTS).encode(("shop.Refunded", SALE))
-    assert written([(None, value)], "", auto_create=True, key=["id"]) == [(1, 5)]
+    assert written([(None, value)], "", auto_create=True, key=["id"]) == [(1, 5, "shop.Refunded")]
 
 
 def test_a_tombstone_deletes_its_row_after_the_keys_field_is_renamed(registry, written):

@@ -298,15 +298,18 @@ def _drop_outdated_types(before: Record, after: Record) -> None:
         return
     if not (published := published_types(before.headers)) or published_types(after.headers) != published:
         return
-    try:
-        old, new = _ROW.decode(before.value or b""), _ROW.decode(after.value)
-        changed = (name for name, each in new.items() if name in old and each not in (old[name], _NULL))
-        outdated = {name for name in changed if _look_of(new[name]) != _look_of(old[name])}
-    except (ValueError, RecursionError):  # It is no JSON object, and so has no fields.
-        return
-    if outdated:
+    if outdated := _retyped_fields(before.value or b"", after.value):
         header = types_header({it: each for it, each in published.members.items() if it not in outdated})
         after.headers = [header if each[0] == TYPES_HEADER else each for each in after.headers]
+
+
+def _retyped_fields(before: bytes, after: bytes) -> set[str]:
+    try:
+        old, new = _ROW.decode(before), _ROW.decode(after)
+        changed = (name for name, each in new.items() if name in old and each not in (old[name], _NULL))
+        return {name for name in changed if _look_of(new[name]) != _look_of(old[name])}
+    except (ValueError, RecursionError):  # It is no JSON object, and so has no fields.
+        return set()
 
 
 def _look_of(text: Raw) -> tuple[ColumnType, bool]:

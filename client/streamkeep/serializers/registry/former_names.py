@@ -52,10 +52,7 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
                 it for each in records if each.name in names or not is_union for it in _avro_fields(each)
             ]
         else:
-            pairs = zip(versions, generations([each.numbering for each in versions]), strict=True)
-            fields = [
-                it for each, reused in pairs for it in _protobuf_fields(each.message_named(type_name), reused)
-            ]
+            fields = _protobuf_history(versions, type_name)
         aliases = {it.name: others for it in fields if (others := _other_names(fields, (it.name,)))}
         by_age = tuple(dict.fromkeys(each.name for each in fields))
         return FieldChanges(aliases, nested_aliases=cache(partial(_other_names, fields)), names_by_age=by_age)
@@ -105,6 +102,11 @@ def _avro_fields(schema: Type) -> list[_Field]:
         for record in _avro_records(schema)
         for name, field in record.fields.items()
     ]
+
+
+def _protobuf_history(versions: Sequence[Any], message: str) -> list[_Field]:
+    pairs = zip(versions, generations([each.numbering for each in versions]), strict=True)
+    return [it for each, reused in pairs for it in _protobuf_fields(each.message_named(message), reused)]
 
 
 def _protobuf_fields(message: Any, reused: Mapping[tuple[str, int], int]) -> list[_Field]:

@@ -34,7 +34,7 @@ MAX_NAME_BYTES = 63
 """The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
 MAX_COLUMNS = 1000
 MADE_FOR = "made_for"
-"""The key in a new column's `info` of the `postgresql_type` that its records publish, if any."""
+"""The key in a new column's `info` of its `postgresql_type`, if later records must keep to that."""
 
 _POSTGRESQL_SYSTEM_COLUMNS = ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
 _MYSQL_WIDEST_DECIMAL = (65, 30)
@@ -116,17 +116,9 @@ def new_columns(
 
     A field that is always null gets no column, unless its type is published.
     """
-    known = {name for name in {name for fields, _ in rows for name in fields} if table.column_of(name)}
-    missing: dict[str, _Field] = defaultdict(_Field)
-    spellings: dict[str, str] = {}
-    for fields, record in rows:
-        if not fields.keys() <= known:
-            published = (published_types(record.headers) or ANY).members
-            for name in (each for each in fields if each not in known):
-                missing[spellings.setdefault(name.lower(), name)].add(name, fields[name], record, published)
     wanted = {
         name: each
-        for name, each in missing.items()
+        for name, each in _missing_fields(table, rows).items()
         if each.values or (each.published_type() != ANY and _is_column_name(database, name))
     }
     if wanted and len(table.columns) + len(wanted) > MAX_COLUMNS:
@@ -137,16 +129,21 @@ def new_columns(
     return [_column(database, name, each, is_key=name in key) for name, each in wanted.items()]
 
 
+def _missing_fields(table: Table, rows: Sequence[tuple[Fields, Record]]) -> dict[str, _Field]:
+    known = set(filter(table.column_of, {name for fields, _ in rows for name in fields}))
+    missing: dict[str, _Field] = defaultdict(_Field)
+    spellings: dict[str, str] = {}
+    for fields, record in rows:
+        if not fields.keys() <= known:
+            published = (published_types(record.headers) or ANY).members
+            for name in (each for each in fields if each not in known):
+                missing[spellings.setdefault(name.lower(), name)].add(name, fields[name], record, published)
+    return missing
+
+
 def postgresql_type(column_type: ColumnType) -> str | None:
     """Return the name of PostgreSQL's type for a published one, or None if that is left to inference."""
     return _POSTGRESQL_NAMES.get(column_type.kind.removesuffix("_ns"))
-
-
-def _column(database: str, name: str, found: _Field, *, is_key: bool) -> sa.Column[Any]:
-    sql_type = _sql_type(database, name, found, is_key=is_key)
-    # Streams' rows publish the type of each value, which may differ from one row to the next.
-    follows = None if is_key or found.is_in_rows else postgresql_type(found.published_type())
-    return sa.Column(name, sql_type, autoincrement=False, quote=True, info={MADE_FOR: follows})
 
 
 def _is_column_name(database: str, name: str) -> bool:
@@ -154,27 +151,33 @@ def _is_column_name(database: str, name: str) -> bool:
     return not is_reserved and name.isprintable() and 0 < len(name.encode()) <= MAX_NAME_BYTES
 
 
-def _sql_type(database: str, name: str, found: _Field, *, is_key: bool) -> SqlType:
+def _column(database: str, name: str, found: _Field, *, is_key: bool) -> sa.Column[Any]:
+    column_type = _column_type(database, name, found, is_key=is_key)
+    sql_type = _TYPES.get(database, _PORTABLE).get(column_type.kind.removesuffix("_ns"))
+    if column_type.kind == "decimal" and database == "sqlite" and (found.is_in_rows or found.hinted_decimals):
+        sql_type = sa.Numeric()  # A quotient has as many digits as Python's context, and is rounded already.
+    sql_type = sql_type or sa.Numeric(*(column_type.size or _MYSQL_WIDEST_DECIMAL))
+    # Streams' rows publish the type of each value, which may differ from one row to the next.
+    made_for = None if is_key or found.is_in_rows else postgresql_type(column_type)
+    return sa.Column(name, sql_type, autoincrement=False, quote=True, info={MADE_FOR: made_for})
+
+
+def _column_type(database: str, name: str, found: _Field, *, is_key: bool) -> ColumnType:
     column_type = found.published_type()
     # MariaDB parses a string for a JSON column as a document, and a record's key is seldom JSON.
     if column_type == ANY or (column_type == JSON and (is_key or database in MYSQL_NAMES)):
-        column_type = _inferred(found, is_key=is_key)
+        column_type = _inferred(database, found, is_key=is_key)
         if found.published and column_type != JSON:
             log.warning(
                 "the field %r can hold values of several types, but its new column gets the type of the "
                 "first ones; change the column to JSON to keep every value as it is",
                 name,
             )
-    if found.is_in_rows and not is_key and set(found.values) == {b"0"}:
-        column_type = ColumnType("decimal")  # A total of no values is the integer 0, whatever follows.
-    if is_key and _would_change_keys(database, column_type):
-        column_type = TEXT
-    if column_type.kind == "decimal" and database == "sqlite" and (found.is_in_rows or found.hinted_decimals):
-        return sa.Numeric()  # A quotient has as many digits as Python's context, and is rounded already.
-    types = _TYPES.get(database, _PORTABLE)
-    return types.get(column_type.kind.removesuffix("_ns")) or sa.Numeric(
-        *(column_type.size or _MYSQL_WIDEST_DECIMAL)
-    )
+    if is_key:
+        return TEXT if _would_change_keys(database, column_type) else column_type
+    if found.is_in_rows and set(found.values) == {b"0"}:
+        return ColumnType("decimal")  # A total of no values is the integer 0, whatever follows.
+    return column_type
 
 
 def _would_change_keys(database: str, column_type: ColumnType) -> bool:
@@ -182,24 +185,31 @@ def _would_change_keys(database: str, column_type: ColumnType) -> bool:
     return column_type.kind.endswith("_ns") or (column_type.kind == "binary" and database in MYSQL_NAMES)
 
 
-def _inferred(found: _Field, *, is_key: bool) -> ColumnType:
-    """Return the type that the values show. It is text if another type would alter one of them."""
-    starts = {value[0] for value in found.values}
+def _inferred(database: str, found: _Field, *, is_key: bool) -> ColumnType:
+    """Return the type that the values show. A few strings among numbers do not make it text."""
+    values = found.values
+    starts = {value[0] for value in values}
     if starts <= set(b"[{"):
         return JSON
     if starts <= set(b"tf"):
         return ColumnType("boolean")
-    numbers = [value for value in found.values if value[0] in b"-0123456789"]
-    if len(numbers) + found.hinted_decimals == len(found.values):
+    numbers = [value for value in values if value[0] in b"-0123456789"]
+    has_mostly_numbers = 2 * len(numbers) > len(values) and not (found.published or is_key)
+    if has_mostly_numbers or len(numbers) + found.hinted_decimals == len(values):
         return ColumnType("decimal" if found.hinted_decimals else _kind_of_numbers(numbers))
-    if not starts.isdisjoint(b"[{"):
-        return TEXT
+    # Only in PostgreSQL can the sink tell later that it has chosen the type, and reject what would be cut.
+    is_inferable = database == "postgresql" and starts.isdisjoint(b"[{")
+    return _type_of_strings(values, is_key=is_key) if is_inferable else TEXT
+
+
+def _type_of_strings(values: Sequence[bytes], *, is_key: bool) -> ColumnType:
+    """Return text if another type would alter one of the values."""
     shape = Shape()
     with suppress(ValueError):  # The column's converter rejects the record that cannot be decoded.
-        shape.add([_decode(each) for each in found.values])
+        shape.add([_decode(each) for each in values])
         column_type = shape.column_type()
         # A time has several spellings, which are different keys.
-        is_exact = column_type.kind in ("uuid", "date") or not (is_key or column_type.kind.endswith("_ns"))
+        is_exact = column_type.kind == "uuid" or not (is_key or column_type.kind.endswith("_ns"))
         if is_exact and not shape.added_by(column_type):
             return column_type
     return TEXT

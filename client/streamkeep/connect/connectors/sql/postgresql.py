@@ -3,11 +3,10 @@ types."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import groupby
+from itertools import count, groupby
 from typing import Any, Literal, NamedTuple, NoReturn, cast
 
 import psycopg
@@ -25,6 +24,7 @@ from streamkeep.connect.connectors.sql.literals import (
     time_literal,
     time_of_day_literal,
 )
+from streamkeep.connect.connectors.sql.misfits import guarded
 from streamkeep.connect.connectors.sql.new_columns import MADE_FOR, postgresql_type
 from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
 from streamkeep.connect.connectors.sql.rows import NULL, Column, Converter, Entry, Run, Table, text_of
@@ -87,8 +87,7 @@ _OWN_KEY = "Created by the SQL sink of Streamkeep, which replaces it at the firs
 _OWN_COLUMN = "Created by the SQL sink of Streamkeep for values of the type "
 _CONVERTED_BY_VALUE = (["bigint", "numeric"], ["numeric", "bigint"])
 """Between these, a value either keeps its meaning or is rejected."""
-_INTEGER_OUTPUTS = ("int2out", "int4out", "int8out")
-_FRACTION = re.compile(r"(?P<whole>-?\d+)\.0+|-?\d+(\.\d+)?([eE][-+]?\d+)?|NaN|-?Infinity")
+_SAMPLE_ROWS = 1_000
 _COMMENTED_KEY = """
 select conname::text from pg_constraint
 where conrelid = to_regclass($1) and contype = 'p'
@@ -195,9 +194,7 @@ class PostgresDialect(Dialect):
         found = self._cursor.execute(_COLUMNS, [self._qualified(name)]).fetchall()
         columns = {
             column: Column(
-                partial(_whole_number, self._change_of_type(name, column, "numeric"))
-                if outputs[0] in _INTEGER_OUTPUTS
-                else self._converter_of(format_of(self._time_formats, column), outputs, delimiters),
+                self._converter_of(format_of(self._time_formats, column), outputs, delimiters),
                 required,
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
@@ -210,6 +207,8 @@ class PostgresDialect(Dialect):
         }
         if not found:
             return None
+        for column, *_, kind, _note in found:
+            columns[column] = guarded(columns[column], kind, partial(self._change_of_type, name, column))
         key, keys_with_nulls = self._keys(name)
         return Table(name, columns, key, keys_with_nulls=keys_with_nulls)
 
@@ -255,16 +254,29 @@ class PostgresDialect(Dialect):
                 if fields.get(field, NULL) != NULL:
                     name = table.column_of(field) or field
                     raise Rejected(
-                        f"the field {field!r} is now of the type {kind}, but its column in the table "
-                        f"{table.name} is {table.columns[name].made_for[-1]}; to change the column, run: "
-                        f"{self._change_of_type(table.name, name, kind)}",
+                        f"the field {field!r} is now of the type {kind}, but in the table {table.name} the "
+                        f"column {name!r} is {table.columns[name].made_for[-1]}; "
+                        f"{self._advice_for(table, name, kind)}",
                         position,
                     )
 
-    def _change_of_type(self, table: str, column: str, kind: str) -> str:
+    def _advice_for(self, table: Table, column: str, kind: str) -> str:
+        target, name = self._qualified(table.name), quote(column)
+        value = _converted(name, table.columns[column].made_for[-1], kind)
+        try:
+            with self._driver.transaction():
+                self._cursor.execute(f"select {value} from {target} limit {_SAMPLE_ROWS}")
+        except (psycopg.DataError, psycopg.errors.CannotCoerce):
+            free = next(it for number in count(2) if not table.column_of(it := f"{column[:50]}_{number}"))
+            statement = f"ALTER TABLE {target} RENAME {name} TO {quote(free)};"
+            return f"its values cannot be converted, so continue in a new column with `{statement}`"
+        return self._change_of_type(table.name, column, kind, value)
+
+    def _change_of_type(self, table: str, column: str, kind: str, value: str = "") -> str:
         name = quote(column)
-        value = f"to_jsonb({name})" if kind == "jsonb" else f"{name}::{kind}"
-        return f"ALTER TABLE {self._qualified(table)} ALTER {name} TYPE {kind} USING {value};"
+        using = value or f"{name}::{kind}"
+        statement = f"ALTER TABLE {self._qualified(table)} ALTER {name} TYPE {kind} USING {using};"
+        return f"change the column with `{statement}`"
 
     def allow_null_key(self, table: Table) -> Table:
         target, has_unique_nulls = self._qualified(table.name), self._driver.info.server_version >= 150_000
@@ -443,13 +455,11 @@ class PostgresDialect(Dialect):
         return [text for (text,) in self._cursor.execute(query, parameters)]
 
 
-def _whole_number(widening: str, value: bytes) -> str:
-    """Reject a fraction here, because the server's error would not name the column."""
-    if (text := text_of(value)).lstrip("-").isdigit() or not (found := _FRACTION.fullmatch(text)):
-        return text
-    if found["whole"]:
-        return found["whole"]
-    raise ValueError(f"{text[:100]} is not an integer; to store such numbers, run: {widening}")
+def _converted(column: str, old: str, new: str) -> str:
+    """Return the expression that gives a column's values another type, and keeps their meaning."""
+    if (old, new) in (("text", "bytea"), ("bytea", "text")):
+        return f"convert_{'to' if new == 'bytea' else 'from'}({column}, 'UTF8')"
+    return f"to_jsonb({column})" if new == "jsonb" else f"{column}::{new}"
 
 
 def _changed_types(table: Table, published: ColumnType) -> dict[str, str]:

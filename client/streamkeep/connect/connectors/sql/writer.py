@@ -255,9 +255,9 @@ class Writer:
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
             _require(dialect.missing_for_deletes(table))
+        dialect.reject_changed_types(table, entries, records)
         if self._settings.schema_registry:
             reject_confused_strings(table, entries, records)
-        dialect.reject_changed_types(table, entries, records)
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         if entries and are_rows([records[entries[0].position]]):
