@@ -13,7 +13,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from streamkeep.connect.connectors.postgres.decoding.values import CHAR_OID
 from streamkeep.connect.connectors.postgres.settings import TableName
 
 JsonOffset: TypeAlias = dict[str, Any]
@@ -23,6 +22,8 @@ A commit writes only the changed entries, so its size does not grow with the num
 """
 POSITION = "position"
 UNKNOWN = 0
+CHAR_OID = 1042
+"""The type `char(n)`, which pads its values with spaces and ignores them in comparisons."""
 _HISTORY = "history"
 
 

@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Raw
 
+from streamkeep.connect.connectors.postgres.offset import CHAR_OID
 from streamkeep.datatypes.declarations import (
     ANY,
     MAX_DECIMAL_DIGITS,
@@ -30,9 +31,6 @@ OUTPUT_SETTINGS = {
     "bytea_output": "hex",
 }
 """The PostgreSQL session settings that produce the text formats which this module parses."""
-
-CHAR_OID = 1042
-"""The type `char(n)`, which pads its values with spaces and ignores them in comparisons."""
 
 _MONEY = 790
 _NUMERIC = 1700
