@@ -212,6 +212,11 @@ class Shape:
         """Whether a double may not hold every integer among the values."""
         return "long" in self._kinds or ("quoted integer" in self._kinds and self._whole_digits > 15)
 
+    @property
+    def exceeds_doubles(self) -> bool:
+        """Whether some number has more digits than a double holds."""
+        return not self._kinds.isdisjoint(("long", "decimal"))
+
     def surely_fits(self, column_type: ColumnType) -> bool:
         """Return whether it is known without converting them that all the JSON values fit a type."""
         if column_type == TEXT:

@@ -41,9 +41,13 @@ async def fill(cluster, values, topic=None, **options):
     return topic
 
 
+def files_of(s3, definition):
+    return {key: data for key, data in s3.objects(definition["name"]).items() if "/.columns/" not in key}
+
+
 def written(s3, definition):
     rows = []
-    for key, data in s3.objects(definition["name"]).items():
+    for key, data in files_of(s3, definition).items():
         if key.endswith(".parquet"):
             rows += pq.ParquetFile(io.BytesIO(data)).read().to_pylist()
         else:
@@ -77,8 +81,9 @@ async def test_half_a_range_is_finished_with_its_old_layout_though_more_records_
     topic = await fill(cluster, [0, 1, 2])
     with gateway_to(s3, 503, stores_anyway=True) as gateway:
         definition = define(s3, topic, partition_by=["side"], options={"endpoint": gateway.endpoint})
-        with pytest.raises(Unavailable):
-            await run_once(cluster.bootstrap, definition)
+        for _ in ("the folder's columns", "the first file"):
+            with pytest.raises(Unavailable):
+                await run_once(cluster.bootstrap, definition)
     assert written(s3, definition) == [0, 2]
     await fill(cluster, [3], topic)
     definition["config"] |= {"partition_by": ["day"], "format": "jsonl", "options": s3.options}
@@ -126,7 +131,7 @@ async def test_values_stay_one_segment_of_the_key(cluster, s3):
     values = ["../../x", "..", "/", "a b?#%2F", "ë\0", ""]
     definition = define(s3, topic := await fill(cluster, values), partition_by=["n"])
     await run_once(cluster.bootstrap, definition)
-    folders = {tuple(map(unquote, key.split("/")[:-1])) for key in s3.objects(definition["name"])}
+    folders = {tuple(map(unquote, key.split("/")[:-1])) for key in files_of(s3, definition)}
     assert folders == {("p", topic, f"n={value}") for value in values}
 
 

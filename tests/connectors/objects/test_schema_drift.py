@@ -5,7 +5,7 @@ import duckdb
 from tests.support.documents import blocks
 from tests.unit.connectors.files.test_writing import write
 
-ROWS = [{"a": None, "b": 1, "c": {"x": 1}}, {"a": 1, "b": 2.5, "c": "plain", "d": True}]
+ROWS = [{"a": None, "b": 1, "c": {"x": 1}}, {"a": 1, "b": 2.5, "c": {"y": "z"}, "d": True}]
 
 
 async def test_duckdb_merges_the_files_without_loss(tmp_path):
@@ -15,5 +15,5 @@ async def test_duckdb_merges_the_files_without_loss(tmp_path):
     current = query.replace("s3://lake/raw/orders", str(tmp_path))
     with duckdb.connect(config={"autoinstall_known_extensions": False}) as database:
         merged = database.sql(current.splitlines()[0]).select("a, b, c, d").order("b").fetchall()
-        assert merged == [(None, 1, '{"x":1}', None), (1, 2.5, "plain", True)]
+        assert merged == [(None, 1, {"x": 1, "y": None}, None), (1, 2.5, {"x": None, "y": "z"}, True)]
         assert database.sql(current).select("_key").fetchall() == [("k",)]

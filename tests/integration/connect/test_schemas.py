@@ -117,7 +117,8 @@ async def test_an_interrupted_write_is_repeated_with_the_schema_versions_that_it
     record, column = ((data, b"{}"), "_key") if part == "key" else ((None, data), "region")
     if is_older:
         registry.add("orders", order(default="north"))
-    definition = await sink("objects", [record], url=str(tmp_path), partition_by=[column])
+    config = {"partition_by": [column], "columns": {"region": "text"}}
+    definition = await sink("objects", [record], url=str(tmp_path), **config)
     store = SinkWriter._store
     with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):
         patch.setattr(SinkWriter, "_store", store_and_fail)
@@ -131,7 +132,9 @@ async def test_an_interrupted_write_is_repeated_with_the_schema_versions_that_it
     assert "south" in second.parent.name and pq.ParquetFile(second).read()["_offset"].to_pylist() == [1]
 
 
-async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, registry, sink, tmp_path):
+async def test_declared_nanoseconds_and_columns_without_values_keep_their_types(
+    cluster, registry, sink, tmp_path
+):
     fields = {
         "at": {"type": "long", "logicalType": "timestamp-nanos"},
         "day": ["null", {"type": "int", "logicalType": "date"}],
@@ -141,6 +144,7 @@ async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, 
     schema = {"type": "record", "name": "R", "fields": [{"name": it, "type": fields[it]} for it in fields]}
     value = sales.encoded(registry, schema, '{"at":1,"day":null,"rate":"NaN","empty":{}}')
     definition = await sink("files-sink", [(None, value)], path=str(tmp_path), format="parquet")
+    definition["config"]["columns"] = {"at": "timestamp_ns"}
     await testing.run_once(cluster.bootstrap, definition)
     table = pq.ParquetFile(next(tmp_path.rglob("*.parquet"))).read()
     assert list(map(str, table.schema.types[:3])) == ["timestamp[ns, tz=UTC]", "date32[day]", "double"]

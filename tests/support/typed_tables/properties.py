@@ -29,6 +29,7 @@ from streamkeep.connect.connectors.files.sink import FilesSink
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.writer import Writer
 from streamkeep.connect.schemas import schema_decoder
+from streamkeep.datatypes.arrow_values import column_types
 from streamkeep.serializers.registry import JsonView, RegistrySerializer
 from streamkeep.tables import ColumnError, TopicTable
 from tests.support.typed_tables.routes_in import REGISTRY_ROUTES, ROUTES_IN, json_records, json_value, produce
@@ -105,7 +106,7 @@ def _read_sql(world, sent):
 
 
 def _sink_settings(world):
-    return {"schema_registry": world.registry.url} if world.has_schemas else {"types": "full"}
+    return {"schema_registry": world.registry.url} if world.has_schemas else {}
 
 
 def _records(world, settings):
@@ -122,13 +123,20 @@ def _read_parquet_sink(world, sent):
     async def write():
         await sink.store(span, await sink.encode(span, records))
 
-    sink = FilesSink(path=str(folder := world.new_folder()), format="parquet", **_sink_settings(world))
+    # Nanoseconds and times of day have to be declared. A declared interval would round months.
+    columns = {
+        name: re.sub(r"\bany\b", "text", str(kind)).replace("interval", "duration")
+        for name, kind in column_types(sent.schema).items()
+        if kind.contains("time", "time_ns", "timestamp_ns", "local_timestamp_ns")
+    }
+    folder = world.new_folder()
+    sink = FilesSink(path=str(folder), format="parquet", columns=columns, **_sink_settings(world))
     span, records = _records(world, sink)
     sink.context = Context(name="c", id="0" * 16, client=None)
     asyncio.run(write())
     (file,) = folder.rglob("*.parquet")
     found = _columns(written := pq.ParquetFile(file).read(), sent)
-    for name, kind in _types(sent).items():  # Parquet has no durations, so they stay in ISO 8601.
+    for name, kind in _types(sent).items():  # Without a published type, they stay in ISO 8601.
         if re.search("duration|interval", str(kind)) and written[name].type == pa.string():
             found[name] = [from_database(each, kind) for each in found[name]]
     return found

@@ -143,6 +143,8 @@ class ColumnChoice:
 
     def _wanted(self, shape: Shape, stored: ColumnType) -> ColumnType:
         """Return the type that a part's values ask for. Its own parts are not filled in."""
+        if shape.expected == DOUBLE != stored and shape.exceeds_doubles:  # JSON Schema's numbers can.
+            return self._undeclared
         if shape.is_known and shape.expected:
             wanted = shape.expected
         elif shape.expected == ANY and shape.is_mixture:  # A union's values are all as its schema intends.

@@ -7,7 +7,7 @@ one always comes last.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from difflib import SequenceMatcher
 
 from streamkeep.connect import Record, Refused
@@ -29,21 +29,28 @@ def follow_table(
 
     Raises Refused if a column may as well be new, unless it is `declared`.
     """
-    names = list(types)
     before = folder.tables.get(table) or folder.tables.get("", [])
-    after = [folder.names.get((name,), name) for name in names]
-    if table in folder.tables and all((name,) in folder.names for name in names):
+    after = [folder.names.get((name,), name) for name in types]
+    new = {name for name in types if (name,) not in folder.names}
+    if table in folder.tables and not new:
         # Another partition may still have older records, so a dropped column does not come back.
         folder.tables[table] = [each for each in before if each in after]
         return
-    for _, start, end, first, last in SequenceMatcher(None, before, after, autojunk=False).get_opcodes():
-        gone = [each for each in before[start:end] if each not in after]
-        new = [each for each in names[first:last] if (each,) not in folder.names]
-        if len(gone) == len(new) and last < len(after):
-            folder.names.update(((name,), column) for name, column in zip(new, gone, strict=True))
-        elif gone and (unclear := [each for each in new if each not in declared]):
+    for gone, come, is_last in _replacements(before, after, new):
+        if len(gone) == len(come) and not is_last:
+            folder.names.update(((name,), column) for name, column in zip(come, gone, strict=True))
+        elif unclear := [each for each in come if each not in declared]:
             raise _ambiguous(gone[0], unclear[0], types[unclear[0]])
-    folder.tables[table] = [folder.names.get((name,), name) for name in names]
+    folder.tables[table] = [folder.names.get((name,), name) for name in types]
+
+
+def _replacements(
+    before: list[str], after: list[str], new: set[str]
+) -> Iterator[tuple[list[str], list[str], bool]]:
+    """Yield each run of columns that are gone, the new ones in its place, and whether these come last."""
+    for _, start, end, first, last in SequenceMatcher(None, before, after, autojunk=False).get_opcodes():
+        if gone := [each for each in before[start:end] if each not in after]:
+            yield gone, [each for each in after[first:last] if each in new], last == len(after)
 
 
 def _ambiguous(gone: str, new: str, column_type: ColumnType) -> Refused:
