@@ -204,6 +204,8 @@ def from_database(value, kind, *, is_nested=False):
 
 
 def _time_from_text(text, kind):
+    if not isinstance(text, str):  # SQLite has a duration's seconds.
+        return "span", 0, Fraction(Decimal(str(text))) * 10**9
     if pa.types.is_date(kind):
         return "date", (date.fromisoformat(text) - date(1970, 1, 1)).days
     if found := _DURATION.fullmatch(text):

@@ -55,7 +55,7 @@ class Pipeline:
     @staticmethod
     def _sink(name, connector, tables, **config):
         topics = [f"shop.public.{table}" for table in tables]
-        return {"name": name, "connector": connector, "topics": topics, "config": config | {"types": "full"}}
+        return {"name": name, "connector": connector, "topics": topics, "config": config}
 
     def streamctl(self, *words):
         result = CliRunner().invoke(cli, [*words, "-b", self.bootstrap])

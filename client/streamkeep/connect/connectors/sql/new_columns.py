@@ -68,7 +68,10 @@ _MYSQL: Mapping[str, SqlType] = {
     **dict.fromkeys(("timestamp", "local_timestamp"), mysql.DATETIME(fsp=6)),
     "binary": mysql.LONGBLOB(),
 }
-_SQLITE: Mapping[str, SqlType] = {**_PORTABLE, "decimal": ExactDecimal()}
+_SQLITE: Mapping[str, SqlType] = {
+    **_PORTABLE,
+    **dict.fromkeys(("decimal", "duration", "interval"), ExactDecimal()),
+}
 _TYPES = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE, **dict.fromkeys(MYSQL_NAMES, _MYSQL)}
 
 _POSTGRESQL_NAMES = {
