@@ -25,6 +25,15 @@ class _Handler(BaseHTTPRequestHandler):
     def do_HEAD(self):
         self.do_PUT()
 
+    def do_GET(self):
+        status, headers, answer = self._forward(b"")
+        self.send_response_only(status)
+        for name, value in (headers | {"Content-Length": len(answer)}).items():
+            if name != "Transfer-Encoding":
+                self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(answer)
+
     def _forward(self, body):
         with closing(http.client.HTTPConnection("127.0.0.1", self.server.target_port)) as connection:
             connection.request(self.command, self.path, body, dict(self.headers))
