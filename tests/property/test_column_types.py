@@ -20,7 +20,8 @@ def world(tmp_path_factory):
 
 @pytest.mark.parametrize("route", ROUTES)
 def test_values_come_back_equal_or_are_refused_by_name(world, route):
-    for seed in range(3):
+    # JSON Schema's first three tables have integers beyond 64 bits, which the sinks refuse.
+    for seed in range(6 if route == "JSON Schema" else 3):
         check_routes(world, seed, route)
     assert world.outcomes[route, "table", "equal"] and world.outcomes[route, "SQL", "equal"]
     if route in REGISTRY_ROUTES:

@@ -107,6 +107,7 @@ async def test_a_renamed_field_keeps_its_column(delivery, target):
     ("before", "after", "largest"),
     [
         (("integer", 9), ("double", 26.5), "26.5"),
+        (("integer", 9), ("integer", 2**64), str(2**64)),
         (("", 9), ("", "a"), "a"),
         (("", "2024-03-25"), ("", "2024-03-25T08:00:00"), "2024-03-25 08:00:00"),
         (("", "2024-03-25"), ("", "n/a"), "n/a"),

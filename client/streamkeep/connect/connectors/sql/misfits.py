@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from functools import partial
 
 from streamkeep.connect.connectors.sql.rows import Column, Converter, text_of
@@ -17,6 +18,7 @@ Advice = Callable[[str], str]
 """Takes an SQL type, and returns how to give it to the column."""
 
 _INTEGERS = ("smallint", "integer", "bigint")
+_BIGINT_DIGITS = 19
 _WHOLE = re.compile(r"(-?\d+)\.0+")
 _NUMBER = re.compile(r"\s*[-+]?((\d+\.?\d*|\.\d+)(e[-+]?\d+)?|nan|inf(inity)?)\s*", re.IGNORECASE)
 _FORMS = {
@@ -50,6 +52,8 @@ def _own_value(kind: str, convert: Converter, advice: Advice, value: bytes) -> o
     text = text_of(value)
     if kind in _FORMS and not _FORMS[kind].fullmatch(text):
         raise ValueError(f"{excerpt(text)} is not of the type {kind}; to store it, {advice('text')}")
+    if kind == "bigint" and len(text) >= _BIGINT_DIGITS and not -(2**63) <= Decimal(text) < 2**63:
+        raise ValueError(f"{excerpt(text)} does not fit 64 bits; {advice('numeric')}")
     if kind == "date" and _TIME_OF_DAY.search(text):
         wider = _WITH_ZONE if _ZONE.search(text) else "timestamp without time zone"
         raise ValueError(f"{excerpt(text)} has a time of day; {advice(wider)}")
