@@ -39,23 +39,25 @@ def tracing(reader: Reader, own: Any, versions: Sequence[Any], names: Collection
     return reader._replace(changes=changes) if len(versions) > 1 else reader
 
 
-def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
-    """Return a reader for the format `own` that reports all the other names that each field has had."""
+def tracing_all(reader: Reader, own: Any, versions: Sequence[Any], usual: Sequence[Any]) -> Reader:
+    """Return a reader for the format `own` that reports all the other names that each field has had.
+
+    Record types share the columns of their common fields, so a field also has the names that it has had in
+    other types: those of `versions`, and of `usual`, which are the versions of the topic's own subject.
+    """
 
     @cache
     def names_in(type_name: str) -> FieldChanges:
         if isinstance(own, AvroFormat):
-            records = [each for version in versions for each in _avro_records(version.type)]
-            names = _linked(type_name, [{each.name, *each.aliases} for each in records])
-            is_union = own.type.kind == "union"
-            fields = [
-                it for each in records if each.name in names or not is_union for it in _avro_fields(each)
-            ]
+            fields, *siblings = _avro_histories(own, versions, usual, type_name)
         else:
+            messages = own.message_named(type_name).file.message_types_by_name.values()
             fields = _protobuf_history(versions, type_name)
-        aliases = {it.name: others for it in fields if (others := _other_names(fields, (it.name,)))}
+            siblings = [_protobuf_history(versions, it.full_name) for it in messages]
+        other_names = cache(partial(_shared_names, fields, siblings))
+        aliases = {it.name: others for it in fields if (others := other_names((it.name,)))}
         by_age = tuple(dict.fromkeys(each.name for each in fields))
-        return FieldChanges(aliases, nested_aliases=cache(partial(_other_names, fields)), names_by_age=by_age)
+        return FieldChanges(aliases, nested_aliases=other_names, names_by_age=by_age)
 
     def changes(payload: bytes) -> FieldChanges:
         found, traced = reader.changes(payload), names_in(reader.type_name(payload))
@@ -65,7 +67,7 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any]) -> Reader:
             names_by_age=traced.names_by_age,
         )
 
-    return reader._replace(changes=changes) if len(versions) > 1 else reader
+    return reader._replace(changes=changes) if len({*map(id, (*versions, *usual))}) > 1 else reader
 
 
 class _Field(NamedTuple):
@@ -87,6 +89,31 @@ def _other_names(fields: list[_Field], path: FieldPath) -> list[str]:
         fields = [inner for each in same for inner in each.inner()]
     aliases = sorted(mark for mark in marks if not mark.isdecimal())
     return [each for each in dict.fromkeys([*(it.name for it in same), *aliases]) if each != path[-1]]
+
+
+def _shared_names(fields: list[_Field], siblings: list[list[_Field]], path: FieldPath) -> list[str]:
+    """Like `_other_names`, with those from other types, unless this type has used them for another field."""
+    beside = fields
+    for name in path[:-1]:
+        beside = [inner for each in beside if each.name == name for inner in each.inner()]
+    taken = {each.name for each in beside}
+    borrowed = [name for each in siblings for name in _other_names(each, path) if name not in taken]
+    return list(dict.fromkeys([*_other_names(fields, path), *borrowed]))
+
+
+def _avro_histories(
+    own: AvroFormat, versions: Sequence[Any], usual: Sequence[Any], type_name: str
+) -> list[list[_Field]]:
+    """Return the fields of all versions of a record type, and then those of each type beside it."""
+    records = [each for version in versions for each in _avro_records(version.type)]
+    names = _linked(type_name, [{each.name, *each.aliases} for each in records])
+    is_union = own.type.kind == "union"
+    fields = [it for each in records if each.name in names or not is_union for it in _avro_fields(each)]
+    siblings = defaultdict(list)
+    for version in usual:
+        for each in _avro_records(version.type):
+            siblings[each.name] += _avro_fields(each)
+    return [fields, *siblings.values()]
 
 
 def _avro_records(schema: Type) -> list[Type]:

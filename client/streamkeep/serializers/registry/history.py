@@ -84,6 +84,7 @@ class History:
         self._versions: dict[str, list[int]] = {}
         self._client = client
         self._topic, self._part = topic, part
+        self.usual_subject = f"{topic}-{part}"
         self._warn = warn
         self._warned: set[int] = set()
         self.newest: dict[str, Version] = {}
@@ -93,7 +94,7 @@ class History:
         """Return the newest version of the schema's subject, or None if there is no newer one. It blocks."""
         found = [self._newer(each, schema_id) for each in self._places_of(schema_id)[:_MAX_SUBJECTS]]
         if len({each and each.id for each in found}) > 1:
-            self.warn(schema_id, f"several subjects have it, and none is {self._topic}-{self._part}")
+            self.warn(schema_id, f"several subjects have it, and none is {self.usual_subject}")
             return None
         return found[0] if found else None
 
@@ -178,7 +179,7 @@ class History:
             )
         except NotRegisteredError:
             return []
-        usual = [each for each in places if each.subject == f"{self._topic}-{self._part}"]
+        usual = [each for each in places if each.subject == self.usual_subject]
         return usual or [each for each in places if each.subject.startswith(f"{self._topic}-")] or places
 
 

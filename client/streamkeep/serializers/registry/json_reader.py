@@ -131,16 +131,22 @@ class JsonReader(RegistrySerializer):
         if not (self._traced_names or self._traces_all):
             return reader
         own = self._compile_for_reading(schema_id, schema)
+        versions = self._versions_like(own, history.newest)
+        if self._traces_all:
+            is_usual = history.newest.keys() <= {history.usual_subject}
+            usual = versions if is_usual else self._versions_like(own, [history.usual_subject])
+            reader = tracing_all(reader, own, versions, usual)
+        return tracing(reader, own, versions, self._traced_names) if self._traced_names else reader
+
+    def _versions_like(self, own: Any, subjects: Collection[str]) -> list[Any]:
+        """Return all versions of these subjects that have the format of `own`. It blocks."""
         forms = []
-        for subject in history.newest:
+        for subject in subjects:
             with _warning_of_refusal(subject):
                 for number in self._client.version_numbers(subject, deleted=True):
                     with _warning_of_refusal(subject):
                         forms.append(self._format_of(subject, number))
-        versions = [each for each in forms if type(each) is type(own)]
-        if self._traces_all:
-            reader = tracing_all(reader, own, versions)
-        return tracing(reader, own, versions, self._traced_names) if self._traced_names else reader
+        return [each for each in forms if type(each) is type(own)]
 
     def _format_of(self, subject: str, number: int) -> Any:
         """Return the format of an Avro or a Protobuf version, or None for a JSON Schema. It blocks."""

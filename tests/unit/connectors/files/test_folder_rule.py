@@ -288,6 +288,19 @@ async def test_a_tables_last_column_may_be_renamed_or_new(lake, is_renamed):
     assert lake.read("a") == [1, 2 if is_renamed else None]
 
 
+@pytest.mark.parametrize("is_rename_seen", [True, False])
+async def test_a_tables_new_column_does_not_continue_the_one_whose_name_it_takes(lake, is_rename_seen):
+    await flush_table(lake, id=1, a=1, z=1)
+    if is_rename_seen:
+        await flush_table(lake, id=1, b=0, z=1)
+    row = {"id": 1, "b": 2, "z": 1, "a": 100}
+    records = lake.records(row, types=",".join(f"{name}=integer" for name in row), headers=TABLE)
+    with pytest.raises(Refused, match="'a'") as error:
+        await lake.write(records)
+    await lake.write(list(map(Rename(**advised(error.value, "fields")), records)))
+    assert (lake.read("sum(a) over ()")[0], lake.read("a_2")[-1]) == (3, 100)
+
+
 async def test_a_path_follows_dots_unless_a_name_has_them(lake):
     lake.settings = {"partition_by": ("m.c",)}
     for row in ({"m": {"c": "x"}}, {"m.c": "y"}, {"m": None}):

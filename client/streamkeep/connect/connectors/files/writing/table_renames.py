@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterator, Mapping
 from difflib import SequenceMatcher
+from itertools import pairwise
 
 from streamkeep.connect import Record, Refused
 from streamkeep.connect.connectors.files.writing.column_choice import declarable
@@ -36,12 +37,36 @@ def follow_table(
         # Another partition may still have older records, so a dropped column does not come back.
         folder.tables[table] = [each for each in before if each in after]
         return
+    if table in folder.tables:
+        _check_places(before, after, types, new.difference(declared))
     for gone, come, is_last in _replacements(before, after, new):
         if len(gone) == len(come) and not is_last:
             folder.names.update(((name,), column) for name, column in zip(come, gone, strict=True))
         elif unclear := [each for each in come if each not in declared]:
             raise _ambiguous(gone[0], unclear[0], types[unclear[0]])
     folder.tables[table] = [folder.names.get((name,), name) for name in types]
+
+
+def _check_places(
+    before: list[str], after: list[str], types: Mapping[str, ColumnType], new: set[str]
+) -> None:
+    """Raise Refused if a new name is in the place of a column that now comes later.
+
+    Columns never move, so the later one is probably new, and has taken the name of a renamed one.
+    """
+    names, successors = list(types), dict(pairwise(["", *before]))
+    for place, (previous, name) in enumerate(zip(["", *after], names, strict=False)):
+        if name in new and (moved := successors.get(previous, "")) in after[place + 1 :]:
+            later = names[after.index(moved, place + 1)]
+            old_name, new_name, free = (
+                json.dumps(it, ensure_ascii=False) for it in (later, name, f"{later}_2")
+            )
+            raise Refused(
+                f"the table's column {name!r} is where {later!r} was, which now comes later. "
+                f"If {later!r} is a new column, add a `rename` transform that has "
+                f"`fields = {{ {old_name} = {free} }}`. If it is the same as before, set "
+                f'`columns = {{ {new_name} = "{declarable(types[name])}" }}`'
+            )
 
 
 def _replacements(
