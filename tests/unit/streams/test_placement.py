@@ -121,10 +121,8 @@ def test_two_partitioners_are_noticed_in_one_partition_although_no_key_repeats()
     app = App("a")
     app.table("in", key=str, value=int)
     with app.test(partitions=PARTITIONS) as test:
-        test._run.environment.options = app._options  # As in a run, which vouches for no producer.
-        test.restart()
         send(test, "in", "murmur2", [f"page-{number}" for number in range(100)])
-        with pytest.raises(TopologyError, match=r"key b'other-\d' is in partition.*another partitioner"):
+        with pytest.raises(TopologyError, match="CRC32"):
             send(test, "in", "crc32", [f"other-{number}" for number in range(10)])
 
 

@@ -97,8 +97,9 @@ class KeyPlaces:
     matches, and equal keys would get separate state.
 
     All keys must be where one known partitioner puts them, since a key's other partition may be in another
-    process. Beside a repartition topic, that is the default one. Except for a new join, a step whose user
-    vouches for the producers only looks for keys that this process meets in two partitions.
+    process. Beside a repartition topic, that is the default one. A step that an earlier release created
+    keeps its placement, and accepts any partitioner until its keys show that there are several. So does any
+    other step but a join, if its user vouches for the producers.
     """
 
     def __init__(self, step: Step, options: Options, partitions: int, hashes: KeyHashes) -> None:
