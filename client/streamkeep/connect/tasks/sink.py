@@ -4,6 +4,7 @@ commits."""
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
 
@@ -14,7 +15,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect.connector import Batching, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
 from streamkeep.connect.errors import Refused, rewrite_advice
-from streamkeep.connect.records import Range
+from streamkeep.connect.records import Range, Record
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
@@ -29,6 +30,7 @@ from streamkeep.connect.tasks.sink_consumer import (
     SinkInput,
     SinkMetadata,
     metadata_of,
+    offset_of,
 )
 from streamkeep.connect.tasks.sink_writer import SinkWriter
 from streamkeep.consumer.consumer import Consumer
@@ -303,11 +305,14 @@ class SinkRun:
             await commit_plan()  # Otherwise a crash before the next commit would look like a restore.
             buffer.recoveries = recoveries
         if buffer.plan is None or buffer.plan.layout == await self._layout_of(span):
+            records = buffer.take(span)
             try:
-                await self._writer.write(span, buffer.take(span), commit_plan)
+                await self._writer.write(span, records, commit_plan)
             except Exception:
-                # Otherwise every retry would repeat the parts before the one that keeps failing.
-                if self._writer.written_end > span.start:
+                if self._writer.is_encoding_refused and buffer.plan is None:
+                    await self._write_before_refusal(buffer, span, records)
+                elif self._writer.written_end > span.start:
+                    # Otherwise every retry would repeat the parts before the one that keeps failing.
                     await self._commit(buffer, self._writer.written_end, self._metadata)
                 raise
         else:
@@ -325,6 +330,25 @@ class SinkRun:
         self._progress.committed(has_advanced=self._progress.failed_partition is None)
         if buffer.records:  # Keep the status current during a long backlog.
             self._update_status()
+
+    async def _write_before_refusal(
+        self, buffer: PartitionBuffer, span: Range, records: Sequence[Record]
+    ) -> None:
+        """Write the records before the first that the sink refuses, by halves.
+
+        The remedy, such as a transform that renames a field, is meant only for that record and later ones.
+        """
+        while middle := len(records) // 2:
+            head = span._replace(end=offset_of(records[middle]))
+            try:
+                await self._writer.write(head, records[:middle], partial(self._commit_plan, buffer, head))
+            except Refused:
+                if not self._writer.is_encoding_refused:
+                    raise
+                records = records[:middle]
+            else:
+                await self._commit(buffer, head.end, self._metadata)
+                span, records = span._replace(start=head.end), records[middle:]
 
     def _update_status(self) -> None:
         owned = self._input.owned()

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
-from streamkeep.connect.errors import Rejected, TooSlow, Unavailable
+from streamkeep.connect.errors import Refused, Rejected, TooSlow, Unavailable
 from streamkeep.connect.records import Columns, Partition, Range, Record, size_of
 from streamkeep.connect.schemas import AS_NEWEST, Decoding, SchemaDecoder, SchemaVersions, schema_decoder
 from streamkeep.connect.settings.factory import Factory
@@ -55,6 +55,8 @@ class SinkWriter:
         self._decoder: SchemaDecoder | None = None
         self.written_end = 0
         """The offset up to which a plain Sink has taken the current range, which may be written in parts."""
+        self.is_encoding_refused = False
+        """Whether a PlannedSink has refused the current range before anything was planned or stored."""
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
@@ -77,7 +79,7 @@ class SinkWriter:
     async def write(
         self, span: Range, originals: Sequence[Record], commit_plan: Callable[[], Awaitable[None]]
     ) -> None:
-        self.written_end = span.start
+        self.written_end, self.is_encoding_refused = span.start, False
         records, bad = await self._transformed(originals)
         await self._send_to_dead_letters(bad)
         bisector = Bisector(self._call, partial(self._reject, originals), self._recover, self._limit.allows)
@@ -134,8 +136,11 @@ class SinkWriter:
         if isinstance(self.sink, TransactionalSink):
             await self._write_range(span, records)
         elif isinstance(self.sink, PlannedSink):
-            if records:
-                self._encoded = await self.sink.encode(span, records)
+            try:
+                self._encoded = await self.sink.encode(span, records) if records else None
+            except Refused:
+                self.is_encoding_refused = True
+                raise
         else:
             if records:
                 self._progress.context.partition = span.partition

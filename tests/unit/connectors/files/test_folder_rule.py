@@ -301,6 +301,13 @@ async def test_a_tables_new_column_does_not_continue_the_one_whose_name_it_takes
     assert (lake.read("sum(a) over ()")[0], lake.read("a_2")[-1]) == (3, 100)
 
 
+async def test_no_advice_cuts_the_time_off_a_date(lake):
+    await lake.flush({"v": "2024-03-25"})
+    with pytest.raises(Rejected) as error:
+        await lake.flush({"v": "2024-03-25T10:00:00Z"})
+    assert advised(error.value, "columns") == {"columns": {"v": "timestamp"}}
+
+
 async def test_a_path_follows_dots_unless_a_name_has_them(lake):
     lake.settings = {"partition_by": ("m.c",)}
     for row in ({"m": {"c": "x"}}, {"m.c": "y"}, {"m": None}):

@@ -237,7 +237,8 @@ def _replaced(
 
 def _other_types(chosen: ColumnType, value: Any) -> Iterator[ColumnType]:
     """Yield types that hold a column's usual values, best first. The last holds everything."""
-    if not chosen.contains("null"):
+    cuts_time = chosen.kind == "date" and isinstance(value, str) and ":" in value
+    if not (chosen.contains("null") or cuts_time):
         yield chosen  # A declared type also reads numbers in quotes and other forms of times.
     if chosen.kind == "duration":
         yield ColumnType("interval")

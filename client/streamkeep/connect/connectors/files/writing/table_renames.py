@@ -15,6 +15,7 @@ from streamkeep.connect import Record, Refused
 from streamkeep.connect.connectors.files.writing.column_choice import declarable
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.field_changes import FieldPath
 
 
 def table_of(record: Record) -> str:
@@ -39,12 +40,24 @@ def follow_table(
         return
     if table in folder.tables:
         _check_places(before, after, types, new.difference(declared))
-    for gone, come, is_last in _replacements(before, after, new):
-        if len(gone) == len(come) and not is_last:
-            folder.names.update(((name,), column) for name, column in zip(come, gone, strict=True))
+    folder.names.update(_renames(_replacements(before, after, new), types, declared))
+    folder.tables[table] = [folder.names.get((name,), name) for name in types]
+
+
+def _renames(
+    replacements: Iterator[tuple[list[str], list[str], bool]],
+    types: Mapping[str, ColumnType],
+    declared: Collection[str],
+) -> dict[FieldPath, str]:
+    """Return the column of each new name that is surely a renamed one's."""
+    columns: dict[FieldPath, str] = {}
+    for gone, come, is_last in replacements:
+        # The sink's own advice gives a new column this suffix, through a transform.
+        if len(gone) == len(come) and not is_last and not any(each.endswith("_2") for each in come):
+            columns.update(((name,), column) for name, column in zip(come, gone, strict=True))
         elif unclear := [each for each in come if each not in declared]:
             raise _ambiguous(gone[0], unclear[0], types[unclear[0]])
-    folder.tables[table] = [folder.names.get((name,), name) for name in types]
+    return columns
 
 
 def _check_places(
