@@ -179,12 +179,20 @@ IN_PLACE = {
 }
 
 
-@pytest.mark.parametrize("is_inherited", [False, True])
 @pytest.mark.parametrize("kind", IN_PLACE)
-def test_a_custom_partitioner_needs_consent_although_its_keys_meet_no_others(shop, kind, is_inherited):
+def test_an_upgraded_application_keeps_its_custom_partitioner(shop, kind):
+    upgraded(shop, IN_PLACE[kind])
+    send_stray(shop, 1)
+    start(shop, IN_PLACE[kind])
+    assert len(shop.read()) == 1
+    send_stray(shop, 0)
+    with pytest.raises(TopologyError, match=r"is in partitions \d and \d"):
+        start(shop, IN_PLACE[kind])
+
+
+@pytest.mark.parametrize("kind", IN_PLACE)
+def test_a_custom_partitioner_needs_consent_although_its_keys_meet_no_others(shop, kind):
     version, token = IN_PLACE[kind], f"one-partitioner:{shop.topic('orders')}"
-    if is_inherited:
-        upgraded(shop, version)
     send_stray(shop, 1)
     with pytest.raises(TopologyError, match=r"\.py:\d+: .* is in partition 1") as refusal:
         start(shop, version)

@@ -112,7 +112,8 @@ class KeyPlaces:
         joins_source = len(step.inputs) > 1 and bool(self._topics)
         self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)
-        self._accepted = options.accepted
+        is_vouched = all(ONE_PARTITIONER + each in options.accepted for each in self._topics)
+        self._takes_any_partitioner = not self._is_strict and (step.is_inherited or is_vouched)
         first, *others = step.inputs
         is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
         self.is_needed = partitions > 1 and (
@@ -129,7 +130,7 @@ class KeyPlaces:
         distinct = dict.fromkeys(keys)
         if len(self._step.inputs) > 1 and self._step.key.null_key:  # It matches nothing, wherever it is.
             distinct.pop(self._step.key.null_key, None)
-        if self._is_strict or any(ONE_PARTITIONER + each not in self._accepted for each in self._topics):
+        if not self._takes_any_partitioner:
             if stray := self.watch.stray(distinct, partition):
                 raise self._stray_error(*stray, partition, side)
         elif evidence := self.watch.conflict(distinct, partition):
