@@ -60,7 +60,12 @@ async def test_a_throttled_flush_sends_each_file_once_however_many_attempts_it_t
 ):
     calls, names, files = itertools.count(), [], ONCE_ATTEMPTS + 1
 
-    async def create(_folder, name, _data):
+    store = Folder.create
+
+    async def create(folder, name, data):
+        if name.startswith(".columns/"):
+            await store(folder, name, data)
+            return
         if next(calls) % 2:
             raise Unavailable("slow down")
         names.append(name)

@@ -44,8 +44,13 @@ class Renaming:
             has_history = self._changes.nested_aliases is not None
             new = {name: type_of(it) if has_history else ANY for name, it in fields.items()}
             self._types = new | self._types
-            self._steps = self._plan(self._types, (), ())
-        return _renamed_object(fields, self._steps) if self._steps else fields
+            # Records may have a field under different names, which only collide within one record.
+            self._steps |= self._plan({name: self._types[name] for name in fields}, (), ())
+        if not self._steps:
+            return fields
+        if len(renamed := _renamed_object(fields, self._steps)) < len(fields):
+            _check_distinct({it: self._steps[it].column if it in self._steps else it for it in fields}, ())
+        return renamed
 
     def _plan(self, types: Mapping[str, ColumnType], path: FieldPath, parent: FieldPath) -> dict[str, _Step]:
         """Return the steps for the fields at `path`, whose object is written at `parent`."""
