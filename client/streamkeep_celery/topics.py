@@ -321,7 +321,7 @@ class Topics:
             info = self._admin.describe_queue(topic)
         except UnknownGroupError:
             info = None
-        if info is not None and (info.members or info.leased or info.waiting or info.blocked or info.dead):
+        if info is not None and any((info.members, info.leased, info.waiting, info.blocked, info.dead)):
             return False
         latecomers: list[Record[bytes, bytes]] = []
         with suppress(UnknownTopicError):
