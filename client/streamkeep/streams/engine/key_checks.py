@@ -112,8 +112,7 @@ class KeyPlaces:
         joins_source = len(step.inputs) > 1 and bool(self._topics)
         self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)
-        is_vouched = all(ONE_PARTITIONER + each in options.accepted for each in self._topics)
-        self._takes_any_partitioner = not self._is_strict and (step.is_inherited or is_vouched)
+        self._takes_any_partitioner = self._is_trusted(options.accepted)
         first, *others = step.inputs
         is_checked = not others and underlying_table(first).role in STATEFUL - {Role.ORDER}
         self.is_needed = partitions > 1 and (
@@ -123,6 +122,10 @@ class KeyPlaces:
         # Topics of rows are not recognized as such if they were empty at the start.
         foreign = [_CRC32, *([ROW_HASHES] if _has_variants(step) else [])]
         self.watch = PartitionerWatch(partitions, [hashes, *([] if self.follows_repartition else foreign)])
+
+    def _is_trusted(self, accepted: Collection[str]) -> bool:
+        is_vouched = all(ONE_PARTITIONER + each in accepted for each in self._topics)
+        return not self._is_strict and (self._step.is_inherited or is_vouched)
 
     def check(self, keys: Iterable[bytes], partition: int, side: int) -> Collection[bytes]:
         """Raise TopologyError or StateError unless the keys from the step's input number `side` may be in
