@@ -97,9 +97,9 @@ class JsonRows:
         return self._rows(self._reader.end())
 
     def _rows(self, found: Lines) -> Rows:
-        if found.too_long is not None and not self._skip_bad:
-            return Rows((), (), bad=[found.too_long], notes=self._notes())
-        bad = [] if found.too_long is None else [found.too_long]
+        if found.refusal is not None and not self._skip_bad:
+            return Rows((), (), bad=[found.refusal], notes=self._notes())
+        bad = [] if found.refusal is None else [found.refusal]
         numbers, records = [], []
         for number, line in enumerate(found.lines, found.first):
             try:

@@ -1,6 +1,6 @@
 """Splits chunks of input into lines, and turns the lines into records. This module performs no I/O.
 
-A line ends with a newline, which is not part of the record and is optional on the last line. The memory used
+A line ends with LF or CRLF, which is not part of the record and is optional on the last line. The memory used
 for a line is bounded, whatever the input.
 """
 
@@ -13,7 +13,10 @@ from streamctl.formats.rows import Rows
 from streamctl.formats.text_input import TextInput
 from streamkeep.producer.batch import ENTRY_OVERHEAD_BYTES
 
-CRLF_NOTE = "the input has Windows line endings, so values keep their carriage return; --crlf strips it"
+ONLY_RETURNS = (
+    "line 1 has carriage returns but no line feed, as in a file from an old Mac; convert the input with "
+    "`tr '\\r' '\\n'`, or send it as one record with --framing whole"
+)
 DOCUMENT_BEGINS = (b"{", b"[")
 DOCUMENT_NOTE = (
     "the input looks like one document, but each line is sent as a record; --framing whole sends it as one"
@@ -27,13 +30,13 @@ BLANK_NOTE = (
 class Lines(NamedTuple):
     """Consecutive complete lines of input.
 
-    If the line just before them was over the size limit, `too_long` has its error message.
+    If the line just before them was refused, `refusal` has its error message.
     """
 
     first: int
     """The number of the first line, starting at 1."""
     lines: list[bytes]
-    too_long: str | None = None
+    refusal: str | None = None
 
 
 class LineColumns(NamedTuple):
@@ -47,15 +50,15 @@ class LineReader:
     """Splits chunks of input into lines. UTF-16 input is converted to UTF-8 first; see `TextInput`.
 
     A line is reported as soon as it exceeds `max_bytes`, and is then skipped without being buffered. `reason`
-    explains that limit in the error message. `has_crlf` is true once a Windows line ending has been seen; the
-    carriage return stays in the line.
+    explains that limit in the error message. With `crlf`, a line loses the carriage return at its end, and
+    input that only carriage returns divide is refused, since it may be either lines or one binary value.
     """
 
-    def __init__(self, max_bytes: int, *, reason: str) -> None:
+    def __init__(self, max_bytes: int, *, reason: str, crlf: bool = True) -> None:
         self._max_bytes = max_bytes
         self._reason = reason
         self.text = TextInput()
-        self.has_crlf = False
+        self._crlf = crlf
         self._next = 1
         self._rest: list[bytes] = []
         self._rest_bytes = 0
@@ -65,27 +68,33 @@ class LineReader:
         """Return the lines that `chunk` completes. The chunk must not exceed the maximum line length."""
         chunk = self.text.feed(chunk)
         assert len(chunk) <= self._max_bytes, "only the first line of a chunk can be too long"
-        if not self.has_crlf and b"\r" in chunk:  # searching for one byte is much faster than for two
-            self.has_crlf = b"\r\n" in chunk
         lines = chunk.split(b"\n")
-        too_long = self._hold(lines[0])
+        refusal = self._hold(lines[0])
         if len(lines) == 1:
-            return Lines(self._next, [], too_long)
+            return Lines(self._next, [], refusal)
         rest = lines.pop()
         if self._is_skipping:
             del lines[0]
             self._next += 1
         else:
             lines[0] = b"".join(self._rest)
+        if self._crlf and lines and (b"\r" in chunk or lines[0].endswith(b"\r")):
+            lines = [line.removesuffix(b"\r") for line in lines]
         first = self._next
         self._next += len(lines)
         self._rest, self._rest_bytes, self._is_skipping = [rest], len(rest), False
-        return Lines(first, lines, too_long)
+        return Lines(first, lines, refusal)
 
     def end(self) -> Lines:
         """Return the last line if it has no newline."""
         rest, self._rest, self._rest_bytes = b"".join([*self._rest, self.text.end()]), [], 0
-        return Lines(self._next, [rest] if rest else [])
+        if self._has_only_returns(rest):
+            return Lines(self._next, [], ONLY_RETURNS)
+        line = rest.removesuffix(b"\r") if self._crlf else rest
+        return Lines(self._next, [line] if rest else [])
+
+    def _has_only_returns(self, unended: bytes) -> bool:
+        return self._crlf and self._next == 1 and b"\r" in unended[:-1]
 
     def _hold(self, piece: bytes) -> str | None:
         """Buffer a piece of the incomplete line. Returns an error message when the line becomes too long."""
@@ -95,7 +104,9 @@ class LineReader:
         self._rest_bytes += len(piece)
         if self._rest_bytes <= self._max_bytes:
             return None
-        self._rest, self._is_skipping = [], True
+        unended, self._rest, self._is_skipping = b"".join(self._rest), [], True
+        if self._has_only_returns(unended):
+            return ONLY_RETURNS
         return f"line {self._next} is longer than {self._max_bytes} bytes, {self._reason}"
 
 
@@ -107,16 +118,15 @@ class LineRows:
     noun = "line"
 
     def __init__(
-        self, *, separator: bytes | None, max_record_bytes: int, skip_bad: bool = False, crlf: bool = False
+        self, *, separator: bytes | None, max_record_bytes: int, skip_bad: bool = False, crlf: bool = True
     ) -> None:
         self._separator = separator
         self._skip_bad = skip_bad
-        self._crlf = crlf
         self.without_separator = 0
         self._first_value = b""
         """The start of the first value that is not blank."""
         max_bytes = max_record_bytes - 2 * ENTRY_OVERHEAD_BYTES
-        self._reader = LineReader(max_bytes, reason="the limit for a record")
+        self._reader = LineReader(max_bytes, reason="the limit for a record", crlf=crlf)
 
     def feed(self, chunk: bytes) -> Rows:
         return self._rows(self._reader.feed(chunk))
@@ -126,11 +136,9 @@ class LineRows:
 
     def _rows(self, found: Lines) -> Rows:
         lines = found.lines
-        bad = () if found.too_long is None else (found.too_long,)
+        bad = () if found.refusal is None else (found.refusal,)
         if bad and not self._skip_bad:
             lines = []
-        if self._crlf:
-            lines = [line.removesuffix(b"\r") for line in lines]
         columns = split_keys(lines, self._separator)
         self.without_separator += 0 if columns.keys is None else columns.keys.count(None)
         numbers = range(found.first, found.first + len(lines))
@@ -138,13 +146,11 @@ class LineRows:
 
     def _notes(self, found: Lines, values: list[bytes]) -> list[str]:
         notes = [self._reader.text.note] if self._reader.text.note else []
-        if self._reader.has_crlf and not self._crlf:
-            notes.append(CRLF_NOTE)
         if found.first == 1 and found.lines and found.lines[0].strip() in DOCUMENT_BEGINS:
             notes.append(DOCUMENT_NOTE)
         self._first_value = self._first_value or next(filter(bytes.strip, values), b"")[:2]
         is_json = self._first_value in (b'{"', b"{ ", b"{}")
-        if is_json and (not all(found.lines) or (self._reader.has_crlf and b"\r" in found.lines)):
+        if is_json and not all(found.lines):
             notes.append(BLANK_NOTE)
         return notes
 

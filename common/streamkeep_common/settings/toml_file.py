@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 from streamkeep_common.limits import KIB, MIB
@@ -33,4 +34,22 @@ def read_toml(path: Traversable, *, max_bytes: int = MIB) -> dict[str, Any]:
         text = text_of(data)
         return tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # also raised for oversized or deeply nested values
-        raise TomlError(str(error), text) from None
+        raise TomlError(f"{error}{_lookalike(str(error), text)}", text) from None
+
+
+def _lookalike(message: str, text: str) -> str:
+    """Name the character at which the parser stopped, if it is one that word processors and web pages use.
+
+    A no-break space or a curly quote looks right in an editor, so a position alone explains nothing.
+    """
+    import unicodedata
+
+    place = re.search(r"\(at line (\d+), column (\d+)\)$", message)
+    if place is None:
+        return ""
+    line, column = int(place[1]), int(place[2])
+    character = text.split("\n")[line - 1][column - 1 : column]
+    if character.isascii() or character.isalnum():
+        return ""
+    name = unicodedata.name(character, "unnamed").lower()
+    return f": the character there is U+{ord(character):04X} ({name}); delete it, or type a plain one instead"

@@ -155,7 +155,11 @@ def _schema_options(command: F) -> F:
     "length: each value is prefixed with its length in four big-endian bytes, -1 for null; "
     "keyed-length: each key and each value has such a prefix.",
 )
-@click.option("--crlf", is_flag=True, help="Strip the carriage return of Windows line endings.")
+@click.option(
+    "--crlf/--no-crlf",
+    default=None,
+    help="Strip the carriage return of Windows line endings.  [default: strip]",
+)
 @click.option(
     "--skip-bad-lines",
     "skip_bad",

@@ -33,7 +33,7 @@ class ProduceOptions:
     key_separator: bytes | None
     is_json: bool
     framing: str
-    crlf: bool
+    crlf: bool | None
     skip_bad: bool
     partition: int | None
     repartition: bool
@@ -161,7 +161,10 @@ class ProduceOptions:
         if self.framing != LINES:
             return FramedRows(keyed=self.framing == "keyed-length", max_bytes=room)
         return LineRows(
-            separator=self.key_separator, max_record_bytes=room, skip_bad=self.skip_bad, crlf=self.crlf
+            separator=self.key_separator,
+            max_record_bytes=room,
+            skip_bad=self.skip_bad,
+            crlf=self.crlf is not False,
         )
 
     def with_encoding(self, reader: RowsReader) -> RowsReader:

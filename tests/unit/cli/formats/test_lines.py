@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from streamctl.formats.lines import LineColumns, LineReader, LineRows, split_keys
 
 
-def read(chunks: list[bytes], max_bytes: int = 1_000) -> list[bytes]:
-    reader = LineReader(max_bytes, reason="the most")
+def read(chunks: list[bytes], max_bytes: int = 1_000, *, crlf: bool = True) -> list[bytes]:
+    reader = LineReader(max_bytes, reason="the most", crlf=crlf)
     return [line for chunk in chunks for line in reader.feed(chunk).lines] + reader.end().lines
 
 
@@ -18,12 +18,15 @@ def test_lines_do_not_depend_on_how_the_input_was_cut(text: bytes, cuts: list[in
     places = [0, *sorted(cut for cut in cuts if cut < len(text)), len(text)]
     chunks = [text[first:last] for first, last in pairwise(places)]
     expected = text.split(b"\n")
-    assert read(chunks) == (expected if expected[-1] else expected[:-1])
+    expected = expected if expected[-1] else expected[:-1]
+    assert read(chunks, crlf=False) == expected
+    is_refused = b"\n" not in text and b"\r" in text[:-1]
+    assert read(chunks) == ([] if is_refused else [line.removesuffix(b"\r") for line in expected])
 
 
 def test_empty_lines_are_records_and_the_last_newline_is_none() -> None:
     assert read([b"a\n\nb\n"]) == [b"a", b"", b"b"]
-    assert read([b"a\r\n", b"b"]) == [b"a\r", b"b"]
+    assert read([b"a\r", b"\n", b"b"]) == [b"a", b"b"]
     assert read([]) == []
 
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamctl.formats.json_input import JsonRows
-from streamctl.formats.lines import CRLF_NOTE, DOCUMENT_NOTE, LineRows
+from streamctl.formats.lines import DOCUMENT_NOTE, ONLY_RETURNS, LineRows
 from streamctl.formats.rows import Rows, RowsReader
 from streamctl.formats.text_input import TextInput
 
@@ -18,7 +18,7 @@ def fed(reader: RowsReader, data: bytes, size: int = 1_000) -> list[Rows]:
     return [*(reader.feed(data[at : at + size]) for at in range(0, len(data), size)), reader.end()]
 
 
-def lines(data: bytes, *, crlf: bool = False, separator: bytes | None = None) -> tuple[list[bytes], set[str]]:
+def lines(data: bytes, *, crlf: bool = True, separator: bytes | None = None) -> tuple[list[bytes], set[str]]:
     """The values, and what was said."""
     found = fed(LineRows(separator=separator, max_record_bytes=5_000, crlf=crlf), data)
     return [value or b"" for rows in found for value in rows.values], {
@@ -61,11 +61,22 @@ def test_what_is_no_utf16_behind_a_mark_is_named_by_its_line_and_loses_nothing()
     assert lines(b"\xff\xfeo\x00k\x00\n\x00!")[0] == [b"ok", b"!"], "half a character at the end"
 
 
-def test_carriage_returns_stay_and_are_told_of_or_go_if_that_is_asked_for() -> None:
-    assert lines(b"a\r\nb\r\n") == ([b"a\r", b"b\r"], {CRLF_NOTE})
-    assert lines(b"a\nb\r\n")[1] == {CRLF_NOTE}
-    assert lines(b"a\r\nb\n\rc\r\n", crlf=True) == ([b"a", b"b", b"\rc"], set())
+def test_a_line_loses_the_carriage_return_at_its_end_and_no_other() -> None:
+    assert lines(b"a\r\nb\n\rc\r\n\r\nd\r") == ([b"a", b"b", b"\rc", b"", b"d"], set())
+    assert lines("a\r\nb\r\n".encode("utf-16"))[0] == [b"a", b"b"]
     assert lines(b"50%\r100%\n") == ([b"50%\r100%"], set())
+    assert lines(b"a\r\nb\r\n", crlf=False) == ([b"a\r", b"b\r"], set())
+
+
+@pytest.mark.parametrize("count", [2, 10_000])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_the_line_endings_of_old_macs_are_refused_by_name(count: int, encoding: str) -> None:
+    data = ('{"value": "a"}\r' * count).encode(encoding)
+    as_json = JsonRows(lambda: 0, max_record_bytes=5_000)
+    for reader in (LineRows(separator=None, max_record_bytes=5_000), as_json):
+        found = fed(reader, data)
+        assert [each for rows in found for each in rows.bad] == [ONLY_RETURNS]
+        assert not any(rows.values for rows in found)
 
 
 def test_a_document_of_several_lines_is_told_of_and_one_of_one_line_is_not() -> None:

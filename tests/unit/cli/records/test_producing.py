@@ -308,9 +308,9 @@ def test_a_whole_input_is_one_record_and_none_if_it_is_empty_or_too_large(
 def test_what_is_to_be_said_of_the_input_is_said_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    feed(monkeypatch, b"a\r\n", b"b\r\n", b"c")
+    feed(monkeypatch, b"\xef\xbb\xbfa\n", b"b\n", b"c")
     sent(line_reader(), partition=0)
-    assert capsys.readouterr().err.count("--crlf") == 1
+    assert capsys.readouterr().err.count("byte order mark") == 1
 
 
 def test_progress_is_what_was_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -250,12 +250,30 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
             return None
         try:
             fields = decode_object(row.value)
+            for name in filter(None, (*self._key_fields, self.timestamp)):
+                _find_in_any_case(fields, name)
             record.key = key_of(fields, self._key_fields)
             if self.timestamp:
                 record.timestamp_ms = _timestamp_ms(fields, self.timestamp, self.time_format)
         except ValueError as error:
             return str(error)
         return None
+
+
+def _find_in_any_case(fields: dict[str, Any], name: str) -> None:
+    """Add the field under `name` if the row has it only in another letter case.
+
+    A key of several fields thus has the names of the setting, however each file spells them.
+    """
+    if name in fields:
+        return
+    matches = [each for each in fields if each.casefold() == name.casefold()]
+    if len(matches) > 1:
+        raise ValueError(
+            f"the field {name!r} could be {' or '.join(map(excerpt, matches))}; name one exactly"
+        )
+    if matches:
+        fields[name] = fields[matches[0]]
 
 
 def _timestamp_ms(fields: dict[str, Any], name: str, time_format: str | None) -> int:

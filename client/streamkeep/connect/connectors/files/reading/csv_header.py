@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from itertools import islice
+from itertools import islice, takewhile
 
 from streamkeep.connect.connectors.files.reading.cells import is_number_or_date
 from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split_fields
@@ -18,6 +18,9 @@ _SAMPLE_ROWS = 200
 _MAX_TITLE_LINES = 5
 _MAX_COLUMNS = 16_384
 _EXCEL_HINT = re.compile(r'"?sep=([^"\r\n])"?\s*')
+_COMMENT = re.compile(r'"?#')
+_PROSE_COMMENT = re.compile(r'"?#+\s')
+_LABELLED_COMMENT = re.compile(r'"?#+\s[^,;\t|]*:\s')
 _FIX = "set header_line to the line with the column names, or name the columns with the columns setting"
 
 
@@ -27,7 +30,11 @@ def find_table(lines: list[str], options: CsvOptions) -> tuple[Table, int] | Non
     hint = _EXCEL_HINT.fullmatch(lines[0])
     skipped = options.header_line - 1 if options.header_line else int(hint is not None)
     lines = ["" if index < skipped else line for index, line in enumerate(lines)]
-    delimiter = options.delimiter or (hint[1] if hint else _detect_delimiter(lines, options))
+    stated = options.delimiter or (hint[1] if hint else None)
+    if not (options.header_line or options.columns):
+        comments = _count_comments(lines, stated, options)
+        lines[:comments] = [""] * comments
+    delimiter = stated or _detect_delimiter(lines, options)
     if not (rows := _sample(lines, delimiter, options)):
         return None
     if options.columns:
@@ -38,6 +45,37 @@ def find_table(lines: list[str], options: CsvOptions) -> tuple[Table, int] | Non
     first = lines[rows[0].start]
     padded = first.count(delimiter) == first.count(delimiter + " ") > 0
     return Table(delimiter, padded, names, ((),) * len(names)), data_start
+
+
+def _count_comments(lines: list[str], delimiter: str | None, options: CsvOptions) -> int:
+    """Return how many of the first lines are comments, or blank lines among them.
+
+    A header may begin with # too, as in `#,name`, and so may the rows below it. A line that is as wide as the
+    table is therefore a comment only if it has a label, as in `# Exported: May 4, 2024`.
+    """
+    above = list(takewhile(lambda line: _COMMENT.match(line) or not line.strip(" ,;\t\r\n"), lines))
+    if not any(map(_COMMENT.match, above)):
+        return 0
+    rest = [""] * len(above) + lines[len(above) :]
+    delimiter = delimiter or _detect_delimiter(rest, options)
+    table = _without_title(_sample(rest, delimiter, options))
+    for index, line in enumerate(above):
+        if not _COMMENT.match(line) or _LABELLED_COMMENT.match(line):
+            continue
+        if not table:
+            return index
+        width = sum(map(_filled, _sample([line], delimiter, options)))
+        if _filled(table[0]) <= width <= len(table[0].cells):
+            if _PROSE_COMMENT.match(line) and not _data_in(table[0].cells):
+                raise _two_headers(index, table[0].start)
+            return index
+    return len(above)
+
+
+def _two_headers(first_index: int, second_index: int) -> UnreadableError:
+    return UnreadableError(
+        f"line {first_index + 1}: the header could be here or on line {second_index + 1}; set header_line"
+    )
 
 
 def _sample(lines: list[str], delimiter: str, options: CsvOptions) -> list[Fields]:
@@ -92,9 +130,7 @@ def _is_title(above: list[Fields], table: list[Fields]) -> bool:
             return True
     elif above[0].cells[0].rstrip().endswith(":"):  # labelled values, such as "Account:,Savings"
         return True
-    raise UnreadableError(
-        f"line {above[0].start + 1}: the header could be here or on line {header.start + 1}; set header_line"
-    )
+    raise _two_headers(above[0].start, header.start)
 
 
 def _filled(row: Fields) -> int:

@@ -12,7 +12,7 @@ from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split
 from streamkeep.connect.connectors.files.reading.csv_header import find_table
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
 from streamkeep.connect.connectors.files.reading.csv_totals import TOTALS, has_total_label, may_be_total
-from streamkeep.connect.connectors.files.reading.csv_types import Column
+from streamkeep.connect.connectors.files.reading.csv_types import Column, agreed_mark
 from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.datatypes.values import encode, excerpt
@@ -109,16 +109,26 @@ class CsvParser:
         good = [row for row in data if row.start not in errors]
         starts = [row.start for row in good]
         members, spellings = [], list(table.spellings)
-        columns = zip(*(row.cells for row in good), strict=False)
-        for index, (name, cells) in enumerate(zip(table.names, columns, strict=False)):
-            if name:
-                column = Column(name, spellings[index], self._options, table.delimiter)
-                column.learn(cells)
-                spellings[index] = column.spellings
-                members.append(_members(name, column, cells, starts, errors))
+        for index, column, cells in self._learn(table, good):
+            spellings[index] = column.spellings
+            members.append(_members(table.names[index], column, cells, starts, errors))
         self.table = replace(table, spellings=tuple(spellings))
         objects = (b"{%b}" % b",".join(row) for row in zip(*members, strict=True))
         return dict(zip(starts, objects, strict=True)), errors
+
+    def _learn(self, table: Table, rows: list[Fields]) -> list[tuple[int, Column, Sequence[str]]]:
+        """Return the index of each named column, what these rows add to its type, and its cells."""
+        learned: list[tuple[int, Column, Sequence[str]]] = []
+        columns = zip(*(row.cells for row in rows), strict=False)
+        for index, (name, cells) in enumerate(zip(table.names, columns, strict=False)):
+            if name:
+                column = Column(name, table.spellings[index], self._options, table.delimiter)
+                column.learn(cells)
+                learned.append((index, column, cells))
+        mark = agreed_mark(column for _, column, _ in learned)
+        for _, column, cells in learned:
+            column.adopt_mark(mark, cells)
+        return learned
 
     def _check_declared(self, table: Table) -> None:
         if unknown := self._options.types.keys() - {"*", *table.names}:

@@ -3,14 +3,14 @@
 A "spelling" is a way of writing values, such as day-first dates or numbers with a decimal comma. If several
 spellings fit a column equally well, all remain candidates. A cell is rejected if the candidates disagree on
 its value. For example, 01/02/2024 is accepted only if the column also has a date like 25/03/2024, which
-settles the order.
+settles the order. A column that leaves its decimal mark open takes the one on which the other columns agree.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from streamkeep.connect.connectors.files.reading import cells
@@ -31,6 +31,12 @@ _SET_DATE_FORMAT = 'set date_format, such as "%d/%m/%Y" or "%m/%d/%Y"'
 def kind_of(spellings: Spellings) -> str:
     """Return the type that a column's spellings stand for, or "" if it has had no value yet."""
     return _TYPES[spellings[0]] if spellings else ""
+
+
+def agreed_mark(columns: Iterable[Column]) -> Spellings:
+    """Return the spelling of all the columns that have settled their decimal mark, or () if there is none."""
+    settled = {each.spellings for each in columns if each.spellings in (("point",), ("comma",))}
+    return settled.pop() if len(settled) == 1 else ()
 
 
 class Column:
@@ -58,6 +64,23 @@ class Column:
         values = {cell: count for cell, count in counts.items() if not self._is_missing(cell)}
         if values:
             self.spellings = self._best(self.spellings, values)[0] if self.spellings else self._infer(values)
+
+    def adopt_mark(self, agreed: Spellings, column: Sequence[str]) -> None:
+        """Take the file's decimal mark if these cells need one, and each of them fits both.
+
+        The mark then stays, so a later cell that contradicts it is rejected. A column of plain integers
+        remains free to show its own.
+        """
+        if not agreed or self.spellings != _NUMBER:
+            return
+        fits = [
+            [bool(self._readers[spelling](cell.strip())) for spelling in _NUMBER]
+            for cell in set(column)
+            if "," in cell or "." in cell
+        ]
+        numbers = list(filter(any, fits))
+        if numbers and all(map(all, numbers)):
+            self.spellings = agreed
 
     def convert(self, cell: str) -> bytes:
         """Return the cell as JSON. Raises ValueError, with the cause and the fix, if it does not fit the
