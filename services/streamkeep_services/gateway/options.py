@@ -17,6 +17,11 @@ MAX_REQUEST_BYTES = 4 * MIB
 MAX_GRPC_RECORDS = 1_000
 """A letter for each must fit into the trailers that clients and proxies accept."""
 MAX_HTTP_RECORDS = 10_000
+MAX_REQUEST_HEADERS = 100_000
+"""The total over a request's records. They become objects before the budget of memory can refuse them."""
+TOO_MANY_HEADERS = (
+    f"the records of a request may have at most {MAX_REQUEST_HEADERS} headers in all; send fewer at a time"
+)
 MAX_TOPICS = 100
 MAX_OTHER_CALLS = 2_000
 """How many gRPC calls, and how many HTTP connections, may be open besides `max_streams`."""

@@ -6,6 +6,8 @@ import asyncio
 import codecs
 from collections.abc import Callable, Mapping
 from functools import cache
+from itertools import count
+from types import GenericAlias
 from typing import Any, TypeVar
 from urllib.parse import parse_qs
 
@@ -15,7 +17,13 @@ from starlette.types import Receive, Scope, Send
 
 from streamkeep_services.gateway.errors import CallError, json_problem
 from streamkeep_services.gateway.http.compression import content_encoding, decompressed
-from streamkeep_services.gateway.options import MAX_HTTP_RECORDS, MAX_REQUEST_BYTES, TIMEOUT_S
+from streamkeep_services.gateway.options import (
+    MAX_HTTP_RECORDS,
+    MAX_REQUEST_BYTES,
+    MAX_REQUEST_HEADERS,
+    TIMEOUT_S,
+    TOO_MANY_HEADERS,
+)
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -122,9 +130,12 @@ def parse(body: bytes, kind: type[S]) -> S:
 
 
 def parse_batch(body: bytes, kind: type[S]) -> S:
-    """Like `parse`, for an object with a list of `records`, which are counted before any is decoded."""
-    if body.count(b"{") > MAX_HTTP_RECORDS:  # Otherwise there cannot be too many.
+    """Like `parse`, for an object with a list of `records`, which are counted first, as are their headers."""
+    objects = body.count(b"{")  # There cannot be more records or headers than this.
+    if objects > MAX_HTTP_RECORDS:
         parse(body, _counted_batch())
+    if objects > MAX_REQUEST_HEADERS:
+        parse(body, _header_counter())
     return parse(body, kind)
 
 
@@ -148,6 +159,19 @@ def counted_items() -> type[msgspec.Struct]:
 @cache
 def _counted_batch() -> type[msgspec.Struct]:
     return msgspec.defstruct("CountedBatch", [("records", counted_items())])
+
+
+def _header_counter() -> type[msgspec.Struct]:
+    """Return a type for one batch, which keeps nothing of a header, and stops at the first one too many."""
+    numbers = count(1)
+
+    def check(_: msgspec.Struct) -> None:
+        if next(numbers) > MAX_REQUEST_HEADERS:
+            raise ValueError(TOO_MANY_HEADERS)
+
+    header = msgspec.defstruct("CountedHeader", [], namespace={"__post_init__": check})
+    record = msgspec.defstruct("CountedRecord", [("headers", GenericAlias(list, header), [])])
+    return msgspec.defstruct("CountedHeaders", [("records", GenericAlias(list, record))])
 
 
 def _check_size(size_bytes: int) -> None:

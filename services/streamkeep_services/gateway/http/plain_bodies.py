@@ -13,7 +13,12 @@ from streamkeep.datatypes.values import decode, key_of
 from streamkeep_services.gateway.errors import CallError, json_problem
 from streamkeep_services.gateway.http import shapes
 from streamkeep_services.gateway.http.exchange import TOO_MANY_RECORDS, counted_items, json_text, parse
-from streamkeep_services.gateway.options import MAX_HTTP_RECORDS, MAX_REQUEST_BYTES
+from streamkeep_services.gateway.options import (
+    MAX_HTTP_RECORDS,
+    MAX_REQUEST_BYTES,
+    MAX_REQUEST_HEADERS,
+    TOO_MANY_HEADERS,
+)
 from streamkeep_services.gateway.relay import NewRecords
 
 Headers = Sequence[tuple[str, bytes]]
@@ -39,6 +44,8 @@ def split_records(body: bytes, query: shapes.BatchQuery, headers: Headers) -> Ne
     parts = list(islice(_lines(body) if query.split == "lines" else _items(body), MAX_HTTP_RECORDS + 1))
     if len(parts) > MAX_HTTP_RECORDS:
         raise ValueError(TOO_MANY_RECORDS)
+    if len(parts) * len(headers) > MAX_REQUEST_HEADERS:
+        raise ValueError(TOO_MANY_HEADERS)
     if len(parts) * repeated_bytes(query, headers) > MAX_REQUEST_BYTES:
         raise CallError(
             413, f"the key and headers of {len(parts)} records exceed {MAX_REQUEST_BYTES} bytes; send fewer"

@@ -8,13 +8,14 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from streamkeep.gateway.v1 import gateway_pb2 as pb
-from streamkeep_common.limits import KIB, MAX_HEADERS_PER_RECORD
-from streamkeep_services.gateway.options import MAX_GRPC_RECORDS
+from streamkeep_common.limits import MAX_HEADERS_PER_RECORD
+from streamkeep_services.gateway.options import MAX_GRPC_RECORDS, MAX_REQUEST_HEADERS, TOO_MANY_HEADERS
 
 MAX_ITEMS = 100_000
 """The most fields of any other request. No stream has nearly as many records to answer."""
 
-_HARMLESS_BYTES = 256 * KIB
+_HARMLESS_BYTES = 2 * MAX_REQUEST_HEADERS
+"""A message of this size cannot have too many headers, or other items that would take much memory."""
 _SINGLE_FIELDS = 32
 """Room for the fields that are not repeated. The exact limits are checked after parsing."""
 _VARINT, _DELIMITED = 0, 2
@@ -44,14 +45,17 @@ def check_field_counts(data: bytes, kind: type[Message]) -> None:
 
 
 def _check_publish(data: bytes) -> None:
-    # Visiting each field adds nearly half to the cost of a request. That is needless if it cannot have more
-    # items than a harmless one, in which each takes two bytes.
-    if len(data.translate(None, _OTHER_BYTES)) <= _HARMLESS_BYTES // 2:
+    # Visiting each field adds nearly half to the cost of a request. That is needless if too few of its
+    # bytes could begin an item.
+    if len(data.translate(None, _OTHER_BYTES)) <= MAX_REQUEST_HEADERS:
         return
     fields = _fields(data, range(len(data)), MAX_GRPC_RECORDS, "a request may have at most {} records")
-    for tag, span in fields:
-        if tag == _RECORDS_TAG and len(span) > 2 * MAX_HEADERS_PER_RECORD:
-            _fields(data, span, MAX_HEADERS_PER_RECORD, "a record may have at most {} headers")
+    headers = 0
+    for record in (span for tag, span in fields if tag == _RECORDS_TAG):
+        parts = _fields(data, record, MAX_HEADERS_PER_RECORD, "a record may have at most {} headers")
+        headers += sum(tag == _HEADERS_TAG for tag, _ in parts)
+        if headers > MAX_REQUEST_HEADERS:
+            raise ValueError(TOO_MANY_HEADERS)
 
 
 def _fields(data: bytes, message: range, limit: int, refusal: str) -> list[tuple[int, range]]:
