@@ -30,6 +30,18 @@ MAX_HEADERS_PER_RECORD = 1_024
 
 MAX_HEADERS_PER_BATCH = 131_072
 
+MAX_HEADERS_PER_KAFKA_BATCH = 8 * MAX_HEADERS_PER_BATCH
+"""A Kafka producer's batch with more headers than one frame may have is stored as several frames."""
+
+SPLIT_RECORDS = MAX_HEADERS_PER_BATCH // MAX_HEADERS_PER_RECORD
+"""Such a batch is cut at multiples of this many records, which always fit into a frame.
+
+So every replica can tell from any other record count that a frame is the end of a producer's batch.
+"""
+
+MAX_FRAMES_PER_KAFKA_BATCH = 2 * MAX_HEADERS_PER_KAFKA_BATCH // MAX_HEADERS_PER_BATCH
+"""Any two adjacent frames of a batch have more headers than fit into one."""
+
 MAX_TIMESTAMP_MS = 2**53
 """The largest record timestamp, 285,000 years after 1970. Every language can represent it exactly."""
 

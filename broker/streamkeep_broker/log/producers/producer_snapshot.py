@@ -7,6 +7,8 @@ This module performs no I/O.
 
 # Older aborted transactions are in earlier snapshots. The file stores the offset of the previous abort
 # marker, which leads recovery to the earlier snapshot that it needs.
+# An entry has at most five batches. A producer with more has several entries, oldest first. Releases up to
+# 0.8.0 keep only its last entry, so that one is full.
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ from streamkeep_broker.log.producers.producer_states import (
 from streamkeep_broker.log.producers.transaction_states import OpenTransaction, TransactionStates
 
 MAGIC = b"SKPS"
-_HEADER = struct.Struct("<4sqII")  # magic, offset, producers, checksum of the rest
+_HEADER = struct.Struct("<4sqII")  # magic, offset, entries of producers, checksum of the rest
 _SEALED = struct.Struct("<qI")
 _PRODUCER = struct.Struct("<qiI")  # id, epoch, number of batches
 _BATCH = struct.Struct("<iiqqq")
@@ -42,14 +44,17 @@ def encode_snapshot(states: ProducerStates, offset: int, *, segment_base: int = 
 
     `segment_base` is the base offset of the segment that holds the last of those records.
     """
-    parts = []
+    parts, entries = [], 0
     for producer_id, state in states.by_id.items():
-        parts.append(_PRODUCER.pack(producer_id, state.epoch, len(state.batches)))
-        parts += [_BATCH.pack(*batch) for batch in state.batches]
+        for end in reversed(range(len(state.batches), 0, -REMEMBERED_BATCHES)):
+            batches = state.batches[max(end - REMEMBERED_BATCHES, 0) : end]
+            parts.append(_PRODUCER.pack(producer_id, state.epoch, len(batches)))
+            parts += [_BATCH.pack(*batch) for batch in batches]
+            entries += 1
     parts += _encode_transactions(states.transactions, segment_base)
     body = b"".join(parts)
-    checksum = crc32c(body, crc32c(_SEALED.pack(offset, len(states))))
-    return _HEADER.pack(MAGIC, offset, len(states), checksum) + body
+    checksum = crc32c(body, crc32c(_SEALED.pack(offset, entries)))
+    return _HEADER.pack(MAGIC, offset, entries, checksum) + body
 
 
 def decode_snapshot(data: bytes, offset: int) -> ProducerStates:
@@ -88,7 +93,8 @@ def _restore_producer(states: ProducerStates, body: memoryview, position: int) -
         stored = [StoredBatch(*fields) for fields in _BATCH.iter_unpack(body[position:end])]
     except struct.error as error:
         raise BrokenSnapshotError("the producer snapshot ends in the middle of a producer entry") from error
-    states.restore(producer_id, ProducerState(epoch, stored))
+    earlier = states.by_id.get(producer_id)
+    states.restore(producer_id, ProducerState(epoch, earlier.batches + stored if earlier else stored))
     return end
 
 
