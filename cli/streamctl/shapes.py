@@ -248,7 +248,7 @@ ACCESS_SHAPES: dict[str, Shape] = {
     "acl list": [_ACL],
     "acl add": [_ACL],
     "acl remove": [_ACL],
-    "acl check": {"allowed": "flag", "reason": "text"},
+    "acl check": {"allowed": "flag?", "reason": "text"},
     "quota list": [_QUOTA],
     "quota set": _QUOTA,
     "quota remove": _QUOTA,

@@ -216,15 +216,16 @@ def _page(visit: Visit, template: str, values: Values, status: int = 200) -> Res
     """
     if visit.request.headers.get("console-refresh", template) != template:
         return Response(headers={"HX-Refresh": "true"})
-    message = ""
+    message, warnings = "", list[str]()
     if not visit.is_fragment and visit.request.state.session is not None:
         message, visit.session.message = visit.session.message, ""
-    return HTMLResponse(visit.render(template, **values, outcome=message), status)
+        warnings, visit.session.warnings = visit.session.warnings, []
+    return HTMLResponse(visit.render(template, **values, outcome=message, outcome_warnings=warnings), status)
 
 
 async def _act(visit: Visit, action: Action) -> Response:
     done = await action(visit)
-    visit.session.message = done.message
+    visit.session.message, visit.session.warnings = done.message, visit.notes
     await visit.console.sampler.refresh()
     return redirect(visit, done.url)
 

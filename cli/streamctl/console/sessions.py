@@ -79,6 +79,8 @@ class Session:
     opened_s: float = 0.0
     active_s: float = 0.0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    warnings: list[str] = field(default_factory=list)
+    """What the last action has warned of. The next page shows it with `message`."""
     message: str = ""
     """The outcome of the last action, to show on the next page."""
     scope: Scope = field(default_factory=Scope)

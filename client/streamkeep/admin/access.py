@@ -22,7 +22,7 @@ from streamkeep_common.image.access import (
     acl_to_record,
 )
 from streamkeep_common.security.scram import make_verifier
-from streamkeep_proto.v1.authorization_pb2 import AlterAclsRequest, ListAclsRequest
+from streamkeep_proto.v1.authorization_pb2 import AlterAclsRequest, AlterAclsResponse, ListAclsRequest
 from streamkeep_proto.v1.metadata_pb2 import AclRecord, UserRecord
 
 _logger = get_logger(__name__)
@@ -74,15 +74,22 @@ async def copy_acls(
     client: Client, records: Iterable[AclRecord], *, validate_only: bool = False
 ) -> list[Acl]:
     """Add up to 1,000 rules that were stored elsewhere, and return the new ones. Stars keep their reach."""
-    response = await client.coordinators.ask(
-        Target.ACTIVE,
-        methods.ALTER_ACLS,
-        AlterAclsRequest(add=records, is_copy=True, validate_only=validate_only),
-        timeout_s=client.request_timeout_s,
-        check=lambda response: raise_if_error(response.error),
+    response = await alter_acls(
+        client, AlterAclsRequest(add=records, is_copy=True, validate_only=validate_only)
     )
     log_warnings(response.warnings)
     return [acl_from_record(each) for each in response.added]
+
+
+async def alter_acls(client: Client, request: AlterAclsRequest) -> AlterAclsResponse:
+    """Change the rules, and leave the cluster's warnings to the caller."""
+    return await client.coordinators.ask(
+        Target.ACTIVE,
+        methods.ALTER_ACLS,
+        request,
+        timeout_s=client.request_timeout_s,
+        check=lambda response: raise_if_error(response.error),
+    )
 
 
 def log_warnings(warnings: Iterable[str]) -> None:

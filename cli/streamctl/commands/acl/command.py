@@ -195,24 +195,31 @@ def check(
 ) -> None:
     """Check whether a principal may perform an operation, and show the deciding rule. Exits with 1 if not.
 
+    Without --host, the result is "depends" if the client's address matters, which also exits with 1.
+
     \b
     streamctl acl check User:shop write --topic orders
     """
     from streamctl.connection import ask
+    from streamctl.reports.access_check import answer_access
     from streamkeep_common.authorization.validation import check_attempt
+    from streamkeep_proto.v1.authorization_pb2 import CheckAccessRequest
 
     asked = [(kind, name) for kind, names in _names(**resources).items() for name in names]
     if len(asked) != 1:
         raise click.UsageError(f"give exactly one {_RESOURCE_OPTIONS}")
     with usage_errors():
         check_attempt(principal, host, operation, *asked[0], groups=groups)
-    decision = ask(
-        invocation,
-        lambda cluster: cluster.admin.check_access(principal, operation, *asked[0], host=host, groups=groups),
+    ((kind, name),) = asked
+    attempt = CheckAccessRequest(
+        principal=principal, host=host, operation=operation, resource_type=kind, name=name, groups=groups
     )
-    table = Table(("RESULT", "REASON"), [("allowed" if decision else "denied", decision.reason)])
-    emit(invocation, {"allowed": decision.allowed, "reason": decision.reason}, table)
-    if not decision:
+    answer = ask(invocation, lambda cluster: answer_access(cluster, attempt))
+    for warning in answer.warnings:
+        note(f"Warning: {warning}")
+    table = Table(("RESULT", "REASON"), [(answer.result, answer.reason)])
+    emit(invocation, {"allowed": answer.allowed, "reason": answer.reason}, table)
+    if not answer.allowed:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

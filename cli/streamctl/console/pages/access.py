@@ -11,10 +11,20 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.access import acls_table, quotas_table
+from streamctl.reports.access_check import answer_access
 from streamkeep import Acl
+from streamkeep._topics.denials import decision_on
+from streamkeep.admin.access import acl_records, alter_acls
 from streamkeep_common.authorization.exposure import widening_warnings
-from streamkeep_common.authorization.terms import CLUSTER, GRANTABLE_OPERATIONS, OPERATIONS
-from streamkeep_common.authorization.validation import check_acl, check_attempt
+from streamkeep_common.authorization.terms import (
+    CLUSTER,
+    DESCRIBE,
+    GRANTABLE_OPERATIONS,
+    NOT_ENFORCED,
+    OPERATIONS,
+)
+from streamkeep_common.authorization.validation import check_attempt
+from streamkeep_proto.v1.authorization_pb2 import AlterAclsRequest, CheckAccessRequest
 
 section = Section("Access", "/access", "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4")
 
@@ -25,6 +35,7 @@ async def access(visit: Visit) -> Values:
     acls, users, quotas = await admin.list_acls(), await admin.list_users(), await admin.list_quotas()
     table = visit.with_buttons(acls_table(acls), [_remove_button(each) for each in acls])
     return {
+        "is_enforced": await _is_enforced(visit),
         "is_secured": visit.session.security.tls is not None,
         "resource_types": list(OPERATIONS),
         "operations": list(dict.fromkeys(each for known in GRANTABLE_OPERATIONS.values() for each in known)),
@@ -36,21 +47,35 @@ async def access(visit: Visit) -> Values:
     }
 
 
+async def _is_enforced(visit: Visit) -> bool:
+    """The cluster tells this only in its answer to a check."""
+    attempt = CheckAccessRequest(principal="User:ANONYMOUS", operation=DESCRIBE, resource_type=CLUSTER)
+    return NOT_ENFORCED not in (await decision_on(visit.cluster.client, attempt)).warnings
+
+
 @section.route("GET", "/access/check")
 async def check(visit: Visit) -> Response:
-    asked = _acl(visit)
-    attempt = (asked.operation, asked.resource_type, asked.name)
-    check_attempt(asked.principal, "", *attempt)
+    asked, host = _acl(visit), visit.text("host").strip()
     groups = [each.strip() for each in re.split(r",\s*(?=Group:)", visit.text("groups")) if each.strip()]
-    decision = await visit.cluster.admin.check_access(asked.principal, *attempt, groups=groups)
-    return HTMLResponse(visit.render("parts/decision.html", decision=decision))
+    check_attempt(asked.principal, host, asked.operation, asked.resource_type, asked.name, groups=groups)
+    attempt = CheckAccessRequest(
+        principal=asked.principal,
+        host=host,
+        operation=asked.operation,
+        resource_type=asked.resource_type,
+        name=asked.name,
+        groups=groups,
+    )
+    answer = await answer_access(visit.cluster, attempt)
+    return HTMLResponse(visit.render("parts/decision.html", answer=answer))
 
 
 @section.action("/access/add")
 async def add(visit: Visit) -> Done:
     acl = _acl(visit)
-    check_acl(acl)
-    is_new = await visit.cluster.admin.add_acls([acl])
+    response = await alter_acls(visit.cluster.client, AlterAclsRequest(add=acl_records([acl])))
+    visit.notes.extend(each for each in response.warnings if each != NOT_ENFORCED)  # The page says that.
+    is_new = bool(response.added)
     return Done(f"{'Added the rule' if is_new else 'This rule already existed'}: {acl}.", section.path)
 
 
@@ -60,8 +85,8 @@ async def remove(visit: Visit) -> Done:
     others = set(await visit.cluster.admin.list_acls()) - {acl} if acl.deny else set()
     if not await visit.cluster.admin.remove_acls([acl]):
         raise CommandError(f"there is no rule `{acl}`", ExitCode.NOT_FOUND)
-    warnings = "".join(f" Warning: {each}." for each in widening_warnings([acl], others))
-    return Done(f"Removed the rule: {acl}.{warnings}", section.path)
+    visit.notes.extend(widening_warnings([acl], others))
+    return Done(f"Removed the rule: {acl}.", section.path)
 
 
 def _acl(visit: Visit) -> Acl:
@@ -73,4 +98,5 @@ def _acl(visit: Visit) -> Acl:
 
 def _remove_button(acl: Acl) -> Shown:
     action = url("/access/remove", **{name: value for name, value in acl._asdict().items() if value})
-    return Shown("Remove", action=action, question=f"Remove this rule? {acl}")
+    effect = ". Removing a denial widens access wherever another rule allows the same." if acl.deny else ""
+    return Shown("Remove", action=action, question=f"Remove this rule? {acl}{effect}")
