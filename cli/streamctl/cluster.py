@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from streamctl.errors import unknown_topic
 from streamkeep import Admin, Client
-from streamkeep_common.errors import NotInitializedError, UnknownTopicError, from_proto
+from streamkeep_common.errors import NotInitializedError, StreamkeepError, UnknownTopicError, from_proto
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
@@ -22,6 +22,14 @@ class Cluster:
     """A callback that warns the user that a result is incomplete, as when a leader does not respond."""
     sees_servers: bool = True
     """False if the user is known not to be allowed to describe the cluster. Asking would audit a denial."""
+    on_gap: Callable[[StreamkeepError], None] | None = None
+    """Set by a caller that shows partial results and says what they lack. Others get all or an error."""
+
+    def lacks(self, error: StreamkeepError) -> None:
+        """Report that `error` keeps something out of a result. Raises it, unless the caller takes gaps."""
+        if self.on_gap is None:
+            raise error
+        self.on_gap(error)
 
     async def topic(self, name: str) -> TopicInfo:
         """Describe a topic. Raises CommandError, suggesting a similar name, if it does not exist."""

@@ -39,7 +39,7 @@ def brokers(context: click.Context, _parameter: click.Parameter, incomplete: str
 
 def queues(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Complete the names of work queues."""
-    return _matching(context, incomplete, lambda cluster: cluster.admin.list_queues())
+    return _matching(context, incomplete, _queue_names)
 
 
 def groups(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -104,7 +104,16 @@ async def _partition_names(cluster: Cluster) -> list[str]:
 
 
 async def _group_names(cluster: Cluster) -> list[str]:
-    return [group.group for group in await cluster.admin.list_groups()]
+    from streamctl.reports.listings import groups_at_hand
+
+    return [each.group for each in await groups_at_hand(cluster)]
+
+
+async def _queue_names(cluster: Cluster) -> list[str]:
+    from streamctl.reports.listings import groups_at_hand
+    from streamkeep_common.queues import PROTOCOL_TYPE
+
+    return [each.group for each in await groups_at_hand(cluster) if each.protocol_type == PROTOCOL_TYPE]
 
 
 async def _transactional_ids(cluster: Cluster) -> list[str]:

@@ -12,12 +12,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from streamctl.errors import error_text, failure_caused_by
 from streamctl.escaping import escape_line
 from streamctl.invocation import Invocation, Seconds
 from streamctl.ui.output import is_colourful, note
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep import StreamkeepError
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -64,18 +66,24 @@ def query_and_show(
     """Query the cluster with `find` and print the result with `show`, once or, with --watch, repeatedly.
 
     Once the first query has succeeded, retriable errors are reported and watching continues. All other errors
-    are raised.
+    are raised. A result that lacks something is shown, and then counts as the error that caused the gap.
     """
+    from dataclasses import replace
+
     from streamctl.connection import ask
     from streamctl.ui.interrupts import raising_on_signals
 
     async def work(cluster: Cluster) -> None:
+        gaps: list[StreamkeepError] = []
+        cluster = replace(cluster, on_gap=gaps.append)
         found = await find(cluster)
         with raising_on_signals():
             _separate_results(invocation, is_first=True, is_watched=watch_s is not None)
             show(found)
         if watch_s is not None:
-            await _keep_refreshing(invocation, watch_s, lambda: find(cluster), show)
+            await _keep_refreshing(invocation, watch_s, lambda: find(cluster), show, gaps)
+        elif gaps:
+            raise failure_caused_by(gaps, _gaps_text(gaps))
 
     ask(invocation, work)
 
@@ -85,6 +93,7 @@ async def _keep_refreshing(
     watch_s: float,
     find: Callable[[], Awaitable[T]],
     show: Callable[[T], None],
+    gaps: list[StreamkeepError],
 ) -> None:
     import asyncio
 
@@ -92,7 +101,10 @@ async def _keep_refreshing(
     from streamkeep import StreamkeepError
 
     while True:
+        if gaps:
+            note(escape_line(_gaps_text(gaps)))
         await asyncio.sleep(watch_s)
+        gaps.clear()
         try:
             found = await find()
         except StreamkeepError as error:
@@ -104,6 +116,10 @@ async def _keep_refreshing(
             _separate_results(invocation, is_first=False, is_watched=True)
             show(found)
             sys.stdout.flush()
+
+
+def _gaps_text(gaps: list[StreamkeepError]) -> str:
+    return "the result is incomplete: " + " ".join(dict.fromkeys(map(error_text, gaps)))
 
 
 def _separate_results(invocation: Invocation, *, is_first: bool, is_watched: bool) -> None:

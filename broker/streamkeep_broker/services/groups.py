@@ -198,6 +198,8 @@ class GroupsService:
         try:
             if request.share_group or request.lists_configured:
                 response.partitions.extend(self._host.all_shards())
+            else:
+                response.partitions.extend(self._host.loaded_shards())
             await self._host.confirm_all()
         except StreamkeepError as error:
             return ListGroupsResponse(error=to_proto(error))

@@ -33,10 +33,11 @@ def list_(invocation: Invocation, /, *, queue: str | None, watch_s: float | None
     A tick is `missed` once no worker has enqueued it for two minutes. The next worker still enqueues it.
     """
     from streamctl.reports import schedules as reports
+    from streamctl.reports.listings import readable_queues
 
     async def query(cluster: Cluster) -> list[reports.ScheduleView]:
         if queue is None:
-            queues, topics = await cluster.admin.list_queues(), await reports.visible_topics(cluster)
+            queues, topics = await readable_queues(cluster), await reports.visible_topics(cluster)
             return await reports.readable_schedules(cluster, queues, topics)
         if not (found := await reports.schedules_of(cluster, queue)):
             await cluster.admin.describe_queue(queue)  # Raises if the name is wrong.
@@ -65,12 +66,15 @@ def delete(invocation: Invocation, /, *, queue: str, name: str, yes: bool) -> No
     streamctl schedule delete reports nightly
     """
     from streamctl.connection import ask
+    from streamctl.reports.listings import groups_at_hand
     from streamkeep_common.topics import SCHEDULES_SUFFIX
 
     async def run(cluster: Cluster) -> None:
         await cluster.admin.delete_schedule(queue, name)
         timers = queue + SCHEDULES_SUFFIX
-        if not await cluster.admin.list_schedules(queue) and timers in await cluster.admin.list_queues():
+        if await cluster.admin.list_schedules(queue):
+            return
+        if any(each.group == timers for each in await groups_at_hand(cluster)):
             cluster.warn(
                 f"The queue {timers} remains, because it has workers or you may not delete it. Once no "
                 f"worker declares a schedule, run `streamctl queue delete {timers}`, or its timers will "

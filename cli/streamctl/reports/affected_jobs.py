@@ -18,9 +18,8 @@ from streamctl.reports.retention.survey import survey
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.queues import count_jobs
-from streamkeep_common.errors import UnavailableError
 from streamkeep_common.queues import DEAD_LETTERS, PROTOCOL_TYPE
-from streamkeep_common.topics import OFFSETS_TOPIC, SCHEDULES_SUFFIX
+from streamkeep_common.topics import SCHEDULES_SUFFIX
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -151,10 +150,10 @@ async def letters_to_discard(cluster: Cluster, queue: str, until: int | None) ->
 
 
 async def _queues(cluster: Cluster, groups: Collection[str] | None = None) -> FoundQueues:
-    listed = [each for each in await cluster.admin.list_groups() if each.protocol_type == PROTOCOL_TYPE]
+    # Without a limit of its own, the listing would outlast PATIENCE_S, and its reason would be lost.
+    found = await cluster.admin.list_groups(timeout_ms=round(PATIENCE_S * 1_000 / 3))
+    listed = [each for each in found if each.protocol_type == PROTOCOL_TYPE]
     names = [it.group for it in listed if groups is None or it.group in groups or it.share_group in groups]
-    if groups is None and await _has_unhosted_groups(cluster):
-        raise UnavailableError("the brokers that host some groups are down")
     return await find_queues(cluster, names)
 
 
@@ -163,14 +162,6 @@ def _uncounted(queues: FoundQueues) -> list[str]:
         return []
     names = first_names(queues.denied)
     return [f"The deletion may drop unfinished jobs of queues that you may not describe: {names}."]
-
-
-async def _has_unhosted_groups(cluster: Cluster) -> bool:
-    """Return whether a listing of groups may have left some out, because no broker hosts them."""
-    if not any(each.fenced for each in (await cluster.admin.describe_cluster()).brokers):
-        return False
-    (topic,) = await cluster.admin.describe_topics([OFFSETS_TOPIC])
-    return not all(each.leader for each in topic.partitions)
 
 
 def _all_unfinished(info: QueueInfo) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.denials import first_names
+from streamctl.reports.listings import readable_queues
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.text import seconds_text
@@ -83,7 +84,7 @@ async def _of_queues(cluster: Cluster, gaps: list[Problem]) -> list[Route]:
     def note_denial(reason: str) -> None:
         gaps.append(replace(_UNCHECKED.of(EVERY, reason=reason), is_denied=True))
 
-    queues = await describe_queues(replace(cluster, warn=note_denial), await cluster.admin.list_queues())
+    queues = await describe_queues(replace(cluster, warn=note_denial), await readable_queues(cluster))
     routes = await asyncio.gather(*map(partial(_of_queue, cluster, gaps), queues))
     return [each for each in routes if each is not None]
 

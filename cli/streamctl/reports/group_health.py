@@ -10,6 +10,7 @@ from streamctl.reports import health_kinds as kinds
 from streamctl.reports.collecting_sinks import SINK_GROUP_PREFIX, is_collecting
 from streamctl.reports.denials import first_names
 from streamctl.reports.groups import gaps_in, partitions_of
+from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.text import counted, seconds_text
@@ -65,7 +66,7 @@ async def group_problems(cluster: Cluster) -> list[Problem]:
 
 async def _denied_groups(cluster: Cluster) -> list[Problem]:
     """Warn of the groups that the user may list but not describe, which every check of readers leaves out."""
-    listed = [it.group for it in await cluster.admin.list_groups() if it.protocol_type != QUEUE_PROTOCOL_TYPE]
+    listed = [it.group for it in await readable_groups(cluster) if it.protocol_type != QUEUE_PROTOCOL_TYPE]
     described = (await cluster.admin.describe_groups(listed)).failed if listed else {}
     denied = sorted(name for name, error in described.items() if isinstance(error, AuthorizationFailedError))
     if not denied:
@@ -100,7 +101,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
 
 
 async def _running_groups(cluster: Cluster) -> list[str]:
-    listed = await cluster.admin.list_groups()
+    listed = await readable_groups(cluster)
     running = {each.group for each in listed if each.members}
     # A share group is judged by its queues, which have no workers while its consumers do not poll.
     return [it.group for it in listed if (it.share_group or it.group) in running and not is_share_group(it)]

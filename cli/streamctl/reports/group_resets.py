@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Literal
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.affected_jobs import Affected, affected_at, amount, unfinished_amount
 from streamctl.reports.groups import unknown_group
+from streamctl.reports.listings import groups_at_hand
 from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
 from streamctl.selection.offset_grammar import Kind, Position
@@ -253,7 +254,8 @@ async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> d
     wanted = await named_partitions(cluster, names)
     planned = {each: committed[each].offset for each in wanted if each in committed}
     if others := {each.topic for each in wanted} - {each.topic for each in committed}:
-        listed = (each for each in await cluster.admin.list_groups() if each.group == group)
+        listed = [each for each in await groups_at_hand(cluster) if each.group == group]
+        listed = listed or [each for each in await cluster.admin.list_groups() if each.group == group]
         uncommitted = others.intersection(name for each in listed for name in each.uncommitted_topics)
         planned |= {each: 0 for each in wanted if each.topic in uncommitted}
     if planned:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamctl.reports import share_groups
 from streamctl.reports.denials import warn_of_hidden
+from streamctl.reports.listings import groups_at_hand, readable_groups
 from streamctl.reports.problems import problems_table
 from streamctl.reports.table import Table
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
@@ -182,7 +183,7 @@ async def _describe_share_group(cluster: Cluster, info: GroupInfo) -> GroupView:
 
 async def list_groups(cluster: Cluster) -> list[GroupListing]:
     """List the groups and queues, with each share group in place of its queues."""
-    return without_share_queues(await cluster.admin.list_groups())
+    return without_share_queues(await readable_groups(cluster))
 
 
 def without_share_queues(listed: Sequence[GroupListing]) -> list[GroupListing]:
@@ -234,7 +235,7 @@ def _lag(
 
 async def unknown_group(cluster: Cluster, name: str) -> CommandError:
     """Return the error for a group that does not exist."""
-    known = [each.group for each in await cluster.admin.list_groups()]
+    known = [each.group for each in await groups_at_hand(cluster)]
     hint = did_you_mean(name, known) or "; `streamctl group list` shows those that you may see"
     return CommandError(f"group '{name}' does not exist{hint}", ExitCode.NOT_FOUND)
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.denials import first_names
+from streamctl.reports.listings import readable_queues
 from streamctl.reports.problems import Problem
 from streamctl.reports.queue_pace import is_limited, pace_fields, pace_notice, rate_of
 from streamctl.reports.table import Alarming, Cell, Table
@@ -16,7 +17,13 @@ from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
 from streamkeep._topics.task_calls import Call
 from streamkeep.admin.queues import check_no_letters_hidden, dead_letter_topic
-from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError, UnknownTopicError
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    LeaderNotAvailableError,
+    StreamkeepError,
+    UnknownGroupError,
+    UnknownTopicError,
+)
 from streamkeep_common.limits import MIB
 from streamkeep_common.queues import is_letter_of
 from streamkeep_common.settings.topic import retained_for
@@ -79,7 +86,7 @@ class FoundQueues(NamedTuple):
 
 
 async def list_queues(cluster: Cluster) -> list[QueueInfo]:
-    return await visible_queues(cluster, await cluster.admin.list_queues())
+    return await visible_queues(cluster, await readable_queues(cluster))
 
 
 async def visible_queues(cluster: Cluster, names: Sequence[str]) -> list[QueueInfo]:
@@ -106,6 +113,10 @@ async def find_queues(cluster: Cluster, names: Sequence[str]) -> FoundQueues:
             denied.append(name)
         except UnknownGroupError:
             pass
+        except StreamkeepError as error:
+            if not error.retriable:
+                raise
+            cluster.lacks(LeaderNotAvailableError(f"queue '{name}' cannot be read: {error.message or error}"))
         return None
 
     found = await asyncio.gather(*map(describe, names))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.denials import first_names, may_be_readable, unread_warnings, warn_of_hidden
+from streamctl.reports.listings import readable_queues
 from streamctl.reports.problems import Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.reports.table import Alarming, Cell, Table
@@ -100,7 +101,7 @@ async def missed_ticks(cluster: Cluster, topics: Collection[str]) -> list[Proble
     """Return a warning for each schedule that has missed a tick, and for those that could not be read. Of the
     others, those that no running worker declares get a notice.
     """
-    queues = await cluster.admin.list_queues()
+    queues = await readable_queues(cluster)
     found, warnings = await _find_schedules(cluster, queues, topics), []
     for view in found.views:
         info, topic = view.info, view.info.queue + SCHEDULES_SUFFIX

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.group_health import Commits
 from streamctl.reports.groups import gaps_in
+from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import Problem
 from streamctl.text import counted
 from streamkeep import CommittedOffset, TopicPartition
@@ -46,7 +47,7 @@ async def stopped_applications(cluster: Cluster, commits: Mapping[str, Commits])
     now_ms = cluster.client.clock.now_ms()
     groups = [
         each
-        for each in await cluster.admin.list_groups()
+        for each in await readable_groups(cluster)
         if each.group in commits and is_stopped_service(each, commits[each.group].values(), now_ms)
     ]
     unread = await asyncio.gather(*(_unread(cluster, each, commits[each.group]) for each in groups))

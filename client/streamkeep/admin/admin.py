@@ -33,6 +33,7 @@ from streamkeep._cluster.routing import Asked, Item, ask_hosts, ask_leaders, tra
 from streamkeep._program.user_values import offset_of
 from streamkeep.admin import queues
 from streamkeep.admin.access import AccessDecision, acl_records, log_warnings, stored_acls, user_record
+from streamkeep.admin.group_listing import hosted_groups
 from streamkeep.admin.hashing import Hashes
 from streamkeep.admin.outcomes import Answers, Outcomes, by_partition, change_topics, in_portions, not_deleted
 from streamkeep.admin.placement import Reassignment, in_partition_portions, partition_names, reassignments_of
@@ -94,7 +95,6 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     AuthorizationFailedError,
     ClusterMismatchError,
-    GroupLoadingError,
     InvalidTransactionStateError,
     NoQuorumError,
     StreamkeepError,
@@ -120,7 +120,7 @@ from streamkeep_common.queues import queue_definition
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network, UnaryMethod
-from streamkeep_common.topics import TRANSACTIONS_PARTITIONS, TRANSACTIONS_TOPIC, is_internal
+from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_PARTITIONS, TRANSACTIONS_TOPIC, is_internal
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 from streamkeep_proto.v1.authorization_pb2 import (
@@ -192,7 +192,6 @@ from streamkeep_proto.v1.groups_pb2 import (
     GroupInfo,
     GroupListing,
     GroupOutcome,
-    ListGroupsRequest,
 )
 from streamkeep_proto.v1.metadata_pb2 import UserRecord
 from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, QueueInfo, QueueRate
@@ -774,31 +773,38 @@ class ClusterAdmin:
 
     # --- groups ---
 
-    async def list_groups(self) -> list[GroupListing]:
-        """List all groups with their states, sorted by name. Raises if a broker that may host groups
-        does not respond."""
-        policy = RetryPolicy(budget_ms=round(self._timeout_s * 1_000))
+    async def list_groups(self, *, timeout_ms: int | None = None) -> list[GroupListing]:
+        """List all groups that the caller may describe, with their states, sorted by name.
+
+        Raises IncompleteListingError if some may be missing because no broker serves them, after waiting for
+        `timeout_ms`, which is the request timeout by default.
+        """
+        policy = RetryPolicy(budget_ms=round(self._timeout_s * 1_000) if timeout_ms is None else timeout_ms)
         clock, rng = self._client.clock, self._client.rng
         return await call_with_retries(self._list_groups, clock=clock, rng=rng, policy=policy)
 
     async def _list_groups(self) -> list[GroupListing]:
         cluster = await self.describe_cluster()
-        brokers = host_addresses(cluster.brokers)
-        found = await asyncio.gather(*map(self._groups_of, brokers))
-        by_name = {group.group: group for groups in found for group in groups}
-        return [by_name[name] for name in sorted(by_name)]
+        found = await hosted_groups(self._client, host_addresses(cluster.brokers))
+        is_degraded = bool(found.failures) or any(each.fenced for each in cluster.brokers)
+        if found.missing and (
+            found.partitions or await self._may_have_groups(cluster, is_degraded=is_degraded)
+        ):
+            raise found.incomplete()
+        return found.groups
 
-    async def _groups_of(self, address: str) -> list[GroupListing]:
-        groups: list[GroupListing] = []
-        while True:
-            request = ListGroupsRequest(after=groups[-1].group if groups else "")
-            answer = await self._client.call_broker(address, methods.LIST_GROUPS, request)
-            raise_if_error(answer.error)
-            if answer.loading:
-                raise GroupLoadingError(f"the broker at {address} is still loading its groups")
-            groups += answer.groups
-            if not answer.more:
-                return groups
+    async def _may_have_groups(self, cluster: DescribeClusterResponse, *, is_degraded: bool) -> bool:
+        """Return whether the offsets topic may exist without any host. The first group creates it."""
+        visible = await self.list_topics()
+        if any(each.name == OFFSETS_TOPIC for each in visible):
+            return True
+        if not is_degraded:
+            return False
+        try:
+            await self.describe_quorum()
+        except AuthorizationFailedError:  # ACLs may hide the topic, and the cluster's counts leave it out.
+            return True
+        return cluster.partitions > sum(each.partitions for each in visible)
 
     async def describe_groups(self, groups: Iterable[str]) -> Outcomes[str, GroupInfo]:
         """Return each group's members, their current and target assignments, and which members a rebalance
@@ -933,7 +939,7 @@ class ClusterAdmin:
         await queues.redefine_queue(self._client, queue, definition, await self.describe_topic(topic))
 
     async def list_queues(self) -> list[str]:
-        """Return the names of all work queues, sorted."""
+        """Return the names of all work queues, sorted. Raises IncompleteListingError like `list_groups`."""
         return [each.group for each in await self.list_groups() if each.protocol_type == QUEUE_PROTOCOL_TYPE]
 
     async def describe_queue(self, queue: str) -> QueueInfo:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
 
 from streamkeep_common.errors.base import StreamkeepError
 from streamkeep_common.errors.cluster import UnsupportedFeatureError
+from streamkeep_common.errors.items import LeaderNotAvailableError
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
+
+if TYPE_CHECKING:
+    from streamkeep_proto.v1.groups_pb2 import GroupListing
 
 
 class DeliveryTimeoutError(StreamkeepError):
@@ -43,6 +48,13 @@ class JobIdUnknownError(UnsupportedFeatureError):
 
     is_stored = False
     advice = "To identify jobs in any topic, put an id of your own into their values or headers."
+
+
+class IncompleteListingError(LeaderNotAvailableError):
+    """Groups or queues may be missing from a listing. `groups` has the ones that could be read."""
+
+    groups: Sequence[GroupListing] = ()
+    advice = "Try again, and start the brokers that are down; `streamctl cluster health` names them."
 
 
 class BufferFullError(StreamkeepError):

@@ -1287,8 +1287,8 @@ class ListGroupsResponse(_message.Message):
 
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """If the request has `share_group` or `lists_configured`: the partitions of `__consumer_offsets` that the list
-        covers. Such a request fails while any is loading.
+        """The partitions of `__consumer_offsets` that the list covers. A request with `share_group` or `lists_configured`
+        fails while any is loading. Brokers of 0.8.0 leave this empty for other requests.
         """
 
     def __init__(

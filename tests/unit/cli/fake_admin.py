@@ -81,7 +81,7 @@ class FakeAdmin:
     hidden_partitions: int = 0
     asked: list[tuple[Any, ...]] = field(default_factory=list)
 
-    async def list_groups(self):
+    async def list_groups(self, *, timeout_ms=None):
         return []
 
     # --- moves ---
@@ -184,7 +184,11 @@ def fake_cluster(admin: FakeAdmin, monkeypatch: pytest.MonkeyPatch) -> None:
     def ask(_invocation: Invocation, work: Callable[[Any], Awaitable[Any]]) -> Any:
         async def run() -> Any:
             return await work(
-                Cluster(cast(Any, SimpleNamespace(clock=RealClock())), cast(Any, admin), warn=note)
+                Cluster(
+                    cast(Any, SimpleNamespace(clock=RealClock(), request_timeout_s=5)),
+                    cast(Any, admin),
+                    warn=note,
+                )
             )
 
         return asyncio.run(run())

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.group_health import Commits, assigned_to
+from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.reports.retention.notices import notices_of
@@ -98,7 +99,7 @@ async def _readers(cluster: Cluster, policies: Mapping[str, Policy], *, only_nam
 async def _possible_readers(cluster: Cluster, named: Collection[str], *, only_named: bool) -> _Listed:
     return {
         each.group: each
-        for each in await cluster.admin.list_groups()
+        for each in await readable_groups(cluster)
         # A link's group only holds its checkpoints in the mirrors, and reads nothing.
         if (each.share_group or each.group) in named
         or not (only_named or each.group.startswith(STATE_PREFIX))

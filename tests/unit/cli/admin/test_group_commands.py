@@ -58,7 +58,7 @@ class GroupAdmin(FakeAdmin):
     async def list_open_transactions(self, partitions):
         return []
 
-    async def list_groups(self) -> list[GroupListing]:
+    async def list_groups(self, *, timeout_ms=None) -> list[GroupListing]:
         return [
             GroupListing(group=each.group, state=each.state, members=len(each.members))
             for each in self.groups.values()
