@@ -3,6 +3,8 @@
 The indexes select a segment and a starting position, batch headers select the batch, and only that batch is
 decoded. Only readable records count: those from the log start offset up to the high watermark or the last
 stable offset.
+
+Nothing is known about the timestamps in a hole, so a search that would have to pass one fails.
 """
 
 from __future__ import annotations
@@ -13,12 +15,11 @@ from typing import NamedTuple, TypeVar
 
 from streamkeep_broker.log.read import LogReader, corrupt
 from streamkeep_broker.log.segment.frame_walk import BadFrameError, Frame, FrameWalk
-from streamkeep_broker.log.segment.segment import Segment
-from streamkeep_broker.log.segment.segment_files import read_largest
+from streamkeep_broker.log.segment.segment import Defect, Segment
+from streamkeep_broker.log.segment.segment_index import SegmentIndex
 from streamkeep_broker.log.segment.time_index import NO_TIMESTAMP, TimedFrame
-from streamkeep_common.errors import CorruptDataError
+from streamkeep_common.errors import CorruptDataError, CorruptLogError
 from streamkeep_common.records.decode import decode_batch
-from streamkeep_common.seams import Disk
 
 T = TypeVar("T")
 
@@ -34,14 +35,16 @@ class FoundOffset(NamedTuple):
 class LogView(NamedTuple):
     """The part of a log that a lookup searches: from `start_offset` up to, but excluding, `end_offset`."""
 
-    disk: Disk
     segments: Sequence[Segment]
     start_offset: int
     end_offset: int
     interval_bytes: int
 
     def readable(self) -> list[Segment]:
-        """Return the segments that overlap the searched range, from `start_offset` to `end_offset`."""
+        """Return the segments in the searched range. Raises CorruptLogError if the first is gone."""
+        first = self.segments[0]
+        if self.start_offset < min(first.base_offset, self.end_offset):
+            raise corrupt(first, 0, "the segments before this one are missing")
         return [
             segment
             for segment in self.segments
@@ -52,15 +55,19 @@ class LogView(NamedTuple):
 async def find_timestamp(reader: LogReader, view: LogView, timestamp_ms: int) -> FoundOffset | None:
     """Return the first record at or after `timestamp_ms`, or None. Raises CorruptLogError."""
     for segment in view.readable():
-        largest = await _largest(reader, view, segment)
-        if largest.timestamp_ms < timestamp_ms:
+        largest = _known_largest(segment)
+        if largest is not None and largest.timestamp_ms < timestamp_ms:
             continue
-        index = await reader.index_of(segment, view.interval_bytes)
-        position = index.offsets.floor(index.times.before(timestamp_ms).offset).position
-        search = partial(_first_from, view, segment, segment.size, position, timestamp_ms)
-        found = await reader.run(partial(_naming_damage, segment, search))
-        if found is not None:
-            return found
+        index, hole = await _survey(reader, view, segment)
+        if index.largest.timestamp_ms >= timestamp_ms:
+            position = index.offsets.floor(index.times.before(timestamp_ms).offset).position
+            size = segment.size if hole is None else hole.position
+            search = partial(_first_from, view, segment, size, position, timestamp_ms)
+            found = await reader.run(partial(_naming_damage, segment, search))
+            if found is not None:
+                return found
+        if hole is not None:
+            raise CorruptLogError(str(hole))
     return None
 
 
@@ -82,18 +89,29 @@ async def find_max_timestamp(reader: LogReader, view: LogView) -> FoundOffset | 
     return await reader.run(partial(_naming_damage, best_segment, search))
 
 
+def _known_largest(segment: Segment) -> TimedFrame | None:
+    """Return the segment's greatest timestamp, if that is in memory and the segment has no known hole."""
+    is_whole = not segment.defects and (segment.index is not None or segment.is_end_checked)
+    return segment.known_largest if is_whole else None
+
+
+async def _survey(reader: LogReader, view: LogView, segment: Segment) -> tuple[SegmentIndex, Defect | None]:
+    """Return the segment's index, and its first hole unless that lies past the searched range."""
+    index, hole = await reader.survey(segment, view.interval_bytes)
+    return index, hole if hole is not None and hole.offset < view.end_offset else None
+
+
 async def _largest(reader: LogReader, view: LogView, segment: Segment) -> TimedFrame:
     """Return the segment's greatest timestamp and the offset of the batch that has it.
 
     Unlike `_readable_largest`, this includes batches outside the offset range of `view`.
     """
-    if segment.index is not None:
-        return segment.index.largest
-    if segment.largest is None:
-        segment.largest = await reader.run(partial(read_largest, view.disk, segment))
-    if segment.largest is None:
-        return (await reader.index_of(segment, view.interval_bytes)).largest
-    return segment.largest
+    if (largest := _known_largest(segment)) is not None:
+        return largest
+    index, hole = await _survey(reader, view, segment)
+    if hole is not None:
+        raise CorruptLogError(str(hole))
+    return index.largest
 
 
 async def _readable_largest(reader: LogReader, view: LogView, segment: Segment) -> TimedFrame:

@@ -17,8 +17,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from streamkeep_broker.log.segment.frame_walk import BadFrameError
-from streamkeep_broker.log.segment.segment import Segment
+from streamkeep_broker.log.segment.frame_walk import BadFrameError, FrameWalk
+from streamkeep_broker.log.segment.segment import Defect, Segment
 from streamkeep_broker.log.segment.segment_files import load_index
 from streamkeep_broker.log.segment.segment_index import SegmentIndex
 from streamkeep_common.errors import CorruptBatchError, CorruptLogError
@@ -158,19 +158,21 @@ class LogReader:
         return LogSlice(data, next_offset)
 
     async def index_of(self, segment: Segment, interval_bytes: int) -> SegmentIndex:
-        """Return the segment's index, loading it from disk if it is not in memory. Raises CorruptLogError."""
+        """Return the segment's index, loading it from disk if it is not in memory.
+
+        The index of a segment with a hole covers the batches before it, which can still be read.
+        """
+        return (await self.survey(segment, interval_bytes))[0]
+
+    async def survey(self, segment: Segment, interval_bytes: int) -> tuple[SegmentIndex, Defect | None]:
+        """Return the segment's index, and the first hole that is known or that loading the index shows."""
         if segment.index is not None:
-            return segment.index
-        try:
-            index, end = await self._worker.run(
-                partial(load_index, self._disk, segment, interval_bytes=interval_bytes)
-            )
-        except BadFrameError as bad:
-            raise corrupt(segment, bad.position, bad.reason) from bad
-        segment.largest = index.largest
-        if end.next_offset == segment.next_offset:  # otherwise reads would trust a wrong end offset
+            return segment.index, next(iter(segment.defects), None)
+        index, hole = await self._worker.run(partial(_load_up_to_hole, self._disk, segment, interval_bytes))
+        if hole is None:  # otherwise reads would trust a wrong end offset, and retention a wrong age
+            segment.largest, segment.is_end_checked = index.largest, True
             self._keep_warm(segment, index)
-        return index
+        return index, hole
 
     async def _index_for(
         self, cursor: ReadCursor | None, segment: Segment, interval_bytes: int
@@ -254,6 +256,28 @@ def is_damage(error: Exception) -> bool:
 def corrupt(segment: Segment, position: int, reason: str) -> CorruptLogError:
     """Build a CorruptLogError that names the file and byte position."""
     return CorruptLogError(f"{segment.path}, byte {position}: {reason}")
+
+
+def _load_up_to_hole(disk: Disk, segment: Segment, interval_bytes: int) -> tuple[SegmentIndex, Defect | None]:
+    """Load an inactive segment's index, and check that its batches reach the next segment. Blocking."""
+    with suppress(BadFrameError):  # the index files may be at fault, so only the batches can tell
+        index, end = load_index(disk, segment, interval_bytes=interval_bytes)
+        if end.next_offset == segment.next_offset:
+            return index, None
+    index, offset, position = SegmentIndex.empty(segment.base_offset), segment.base_offset, 0
+    try:
+        for frame in FrameWalk(segment.file, end=segment.size).frames(0):
+            header = frame.header
+            if header.base_offset != offset:
+                raise BadFrameError(position, f"expected offset {offset}, found {header.base_offset}")
+            index.note(offset, position, header.frame_bytes, header.largest_timestamp_ms, interval_bytes)
+            offset, position = header.next_offset, frame.end
+    except BadFrameError as bad:
+        return index, Defect(segment.path, position, segment.size, offset, bad.reason)
+    if offset == segment.next_offset:
+        return index, None
+    reason = f"the segment ends here, but the next one starts at offset {segment.next_offset}"
+    return index, Defect(segment.path, position, position, min(offset, segment.next_offset), reason)
 
 
 def _bound_of(segment: Segment, position: int, max_bytes: int, end_offset: int) -> _Bound:

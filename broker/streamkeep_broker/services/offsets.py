@@ -13,19 +13,21 @@ from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.positions import check_isolation
+from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_broker.tier.lookups import Lookups
 from streamkeep_broker.tier.partition_tier import PartitionTier
 from streamkeep_common.errors import (
+    CorruptLogError,
     InvalidRequestError,
     OffsetNotAvailableError,
-    StorageFailedError,
     StreamkeepError,
     TimedOutError,
     to_proto,
 )
 from streamkeep_common.records import unpack_header
 from streamkeep_common.seams import CallInfo, RpcError, Status
+from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
     COMPACTED_END,
@@ -108,11 +110,9 @@ class OffsetsService:
             partition = self._partitions.find(item.topic_id, item.partition)
             leadership = partition.check_leads(item.leader_epoch)
             partition.check_is_whole()
-            found = await _find(partition, item, isolation) or FoundOffset(_NO_RECORD, -1, 0)
+            found = await _search(partition, item, isolation) or FoundOffset(_NO_RECORD, -1, 0)
         except StreamkeepError as error:
             _fail(listed, error)
-        except OSError as error:
-            _fail(listed, StorageFailedError(f"cannot search {partition.name}: {error}"))
         else:
             listed.offset, listed.timestamp_ms, listed.leader_epoch = found
             return partition, leadership.leader_epoch
@@ -129,6 +129,18 @@ def _check_size(partitions: int) -> None:
         raise RpcError(
             Status.INVALID_ARGUMENT, f"a request may name at most {MAX_PARTITIONS_PER_REQUEST} partitions"
         )
+
+
+async def _search(partition: Partition, item: ListOffsetsPartition, isolation: int) -> FoundOffset | None:
+    """Like `_find`, but report the damage that it meets, so that an intact replica takes over."""
+    try:
+        return await _find(partition, item, isolation)
+    except (CorruptLogError, OSError) as error:
+        failure = read_failure(partition, error)
+        is_local = isinstance(failure, CorruptLogError) and not isinstance(failure, DamagedObjectError)
+        if is_local and partition.has_in_sync_peers:  # clients retry this error, unlike CORRUPT_LOG
+            failure = OffsetNotAvailableError(f"another replica must answer: {failure.message}")
+        raise failure from error
 
 
 async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int) -> FoundOffset | None:

@@ -32,6 +32,8 @@ def frames_of(
     Raises OSError, or BadFrameError for an invalid, missing or unreadable batch.
     """
     base_offset, next_offset, size = segment
+    if base_offset == next_offset and not size:  # a new segment's file is created by its first write
+        return
     file = _SegmentReader(disk, offset_path(directory, base_offset, LOG_SUFFIX))
     try:
         walk = FrameWalk(file, end=size, chunk_bytes=SCAN_CHUNK_BYTES)
@@ -57,8 +59,14 @@ class _SegmentReader:
 
     def __init__(self, disk: Disk, path: Path) -> None:
         self._path = path
-        with self._reporting_damage(0):
-            self._file = disk.open(path)
+        try:
+            with self._reporting_damage(0):
+                self._file = disk.open(path)
+        except FileNotFoundError as error:
+            if disk.exists(path) or not disk.exists(path.parent):  # the whole log was deleted or moved
+                raise
+            # Retention may have removed it, so the task's caller checks that the log still has the segment.
+            raise BadFrameError(0, f"{path.name} is missing") from error
 
     def read(self, position: int, size: int) -> bytes:
         with self._reporting_damage(position):

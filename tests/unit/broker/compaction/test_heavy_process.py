@@ -103,7 +103,7 @@ async def test_a_kept_process_that_is_dead_or_stuck_costs_no_upload(work, tmp_pa
 @pytest.mark.process
 async def test_the_process_of_a_failed_or_cancelled_upload_is_not_kept(work, tmp_path):
     with pytest.raises(FileNotFoundError):
-        await upload(work, tmp_path, [(0, 1, 200)])
+        await upload(work, tmp_path / "gone", [(0, 1, 200)])
     assert not work._processes
     os.kill((await upload(work, tmp_path)).pid, signal.SIGSTOP)
     with pytest.raises(TimeoutError):
@@ -115,5 +115,5 @@ async def test_the_process_of_a_failed_or_cancelled_upload_is_not_kept(work, tmp
 async def test_a_process_that_takes_too_long_for_an_upload_is_ended(work, tmp_path, monkeypatch):
     monkeypatch.setattr(heavy_process, "STUCK_S", 0)
     with pytest.raises(WorkEndedError, match="did not answer"):
-        await upload(work, tmp_path, [(0, 1, 200)])
+        await upload(work, tmp_path / "gone", [(0, 1, 200)])
     assert not work._processes
