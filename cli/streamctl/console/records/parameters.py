@@ -7,7 +7,7 @@ import re
 from streamctl.console.codecs import AUTO, TITLES
 from streamctl.console.listing import topic_url
 from streamctl.console.records.fields import columns_text, parse_columns
-from streamctl.console.records.query import Query
+from streamctl.console.records.query import Found, Query
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 
@@ -70,14 +70,19 @@ class Links:
         self._query = query
         self.parameters = {each: visit.text(each) for each in (*FILTERS, "mode", "order", "columns")}
         self.parameters |= chosen_formats(visit)
-        self.page = {each: visit.text(each) for each in ("before", "after")}
+        self.page = {each: visit.text(each) for each in ("before", "after", "seen")}
+        self.seen = visit.number("seen") if query.is_later_page else 0
+        """The number of matches on the earlier pages, or None if that is unknown."""
 
     def changed(self, tab: str = "", /, **changes: object) -> str:
         return topic_url(self._query.topic, tab, **{**self.parameters, **changes})
 
-    def next_page(self, offsets: dict[int, int]) -> str:
-        places = "_".join(f"{partition}-{offset}" for partition, offset in offsets.items())
-        return self.changed(**{"after" if self._query.is_forward else "before": places})
+    def next_page(self, found: Found) -> str:
+        """Return the page after this one. It counts on from here, unless matches may be missing."""
+        places = "_".join(f"{partition}-{offset}" for partition, offset in (found.next_page or {}).items())
+        is_counted = self._query.is_search and not found.notes
+        seen = self.seen + len(found.rows) if is_counted and self.seen is not None else None
+        return self.changed(seen=seen, **{"after" if self._query.is_forward else "before": places})
 
     def toggled_column(self, path: str) -> str:
         shown = self._query.columns
