@@ -11,8 +11,17 @@ from streamctl.cluster import Cluster
 from streamctl.console.snapshot import MIN_INTERVAL_S, Reading, Snapshot, Summarizer
 from streamctl.errors import error_text
 from streamctl.reports.collecting_sinks import is_collecting
-from streamctl.reports.group_health import BEHIND_MS, Commits, assigned_to, lag_of, obstacle_of
-from streamctl.reports.groups import GroupView, PartitionLag, gaps_in, share_lags, without_share_queues
+from streamctl.reports.group_health import BEHIND_MS, Commits, lag_of, obstacle_of
+from streamctl.reports.groups import (
+    GroupView,
+    PartitionLag,
+    assigned_to,
+    gaps_in,
+    queue_view,
+    share_lags,
+    sparse_end_of,
+    without_share_queues,
+)
 from streamctl.reports.health import ClusterState, broker_loads, leader_replicas
 from streamctl.reports.problems import passing
 from streamctl.reports.queues import describe_queues
@@ -22,7 +31,6 @@ from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep_common.queues import PROTOCOL_TYPE
-from streamkeep_common.topics import INTERNAL_PREFIX
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -123,11 +131,12 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     described = await describe_queues(
         cluster, [it.group for it in listed if it.protocol_type == PROTOCOL_TYPE]
     )
-    queues = _share_queues(listed, described)
+    queues = {each.queue: [each] for each in described} | _share_queues(listed, described)
     topics = {topic.name: topic for topic in reading.state.topics}
     views = [
         _view(
-            infos.get(each.group) or GroupInfo(group=each.group, state=each.state),
+            infos.get(each.group)
+            or GroupInfo(group=each.group, state=each.state, protocol_type=each.protocol_type),
             offsets,
             queues.get(each.group, ()),
             topics,
@@ -136,14 +145,19 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
         for each in without_share_queues(listed)
         if (offsets := commits.get(each.group)) is not None
     ]
-    views = [
-        GroupView(it.info, share_lags(it.partitions, queues[it.info.group]))
-        if it.info.group in queues
-        else it
-        for it in await _without_trailing_markers(cluster, views, reading)
-    ]
+    views = await _without_trailing_markers(cluster, views, reading)
+    views = [_in_jobs(each, queues.get(each.info.group)) for each in views]
     overdue = await _overdue(cluster, views, commits, {each.queue: each for each in described})
     return replace(reading, groups=views, overdue=overdue, queues=described)
+
+
+def _in_jobs(view: GroupView, queues: Sequence[QueueInfo] | None) -> GroupView:
+    """Count only the unfinished records of a queue or a share group. Other groups have no `queues`."""
+    if view.info.protocol_type == PROTOCOL_TYPE and queues:
+        return queue_view(view.info, view.partitions, queues[0])
+    if view.info.protocol_type == PROTOCOL_TYPE or queues is not None:
+        return GroupView(view.info, share_lags(view.partitions, queues or ()))
+    return view
 
 
 def _share_queues(
@@ -171,13 +185,14 @@ def _view(
     """
     topics = {each.topic for each in (*assigned_to(info), *commits)} | {it.definition.topic for it in queues}
     lags = []
-    for topic in sorted(each for each in topics & described.keys() if not each.startswith(INTERNAL_PREFIX)):
+    for topic in sorted(topics & described.keys()):
         gaps = gaps_in([described[topic]])
         for name in (TopicPartition(topic, number) for number in range(len(described[topic].partitions))):
             commit, leader = commits.get(name), reading.leaders.get(name)
             start, end = (None, None) if leader is None else (leader.log_start_offset, leader.high_watermark)
             committed = None if commit is None else commit.offset
-            lags.append(PartitionLag(*name, None, committed, start, end, gaps=gaps.get(name, ())))
+            lag = PartitionLag(*name, None, committed, start, end, gaps=gaps.get(name, ()))
+            lags.append(replace(lag, sparse_end=sparse_end_of(described[topic], leader, end or 0)))
     return GroupView(info, lags)
 
 

@@ -14,7 +14,7 @@ from streamctl.console.queue_series import QueueSeries
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
-from streamctl.reports.groups import GroupView, state_text
+from streamctl.reports.groups import GroupView, state_text, unit_of
 from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Problem
 from streamctl.reports.queue_pace import pace_state
@@ -90,6 +90,10 @@ class GroupSummary:
     """Whether topics were left out. The history is that of the whole group, and must then not be shown."""
     pace_state: str = ""
     """Whether the group is a queue that is "limited" or "paused"."""
+    is_bound: bool = False
+    """Whether `lag` is only an upper bound."""
+    unit: str = "record"
+    """What `lag` counts."""
 
     def within(self, topics: Collection[str]) -> GroupSummary:
         """Return the totals of these topics alone. Their rates and progress are unknown."""
@@ -267,6 +271,8 @@ class Summarizer:
                 reading.overdue.get(view.info.group, ""),
                 _lag_by_topic(view),
                 pace_state=paces.get(view.info.group, ""),
+                is_bound=view.is_bound,
+                unit=unit_of(view.info),
             )
             for view in reading.groups
         }

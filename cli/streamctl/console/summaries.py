@@ -208,13 +208,14 @@ def progress_sentence(group: GroupSummary) -> str:
     subject = f"Group {group.name}"
     if group.lag is None:
         return f"The lag of group {group.name} is unknown, because a broker did not respond."
+    amount = ("up to " if group.is_bound else "") + plural(group.lag, group.unit)
     if group.is_partial:
-        lag = f"is {plural(group.lag, 'record')} behind in the topics that you may describe, and also "
+        lag = f"is {amount} behind in the topics that you may describe, and also "
         return f"{subject} {lag if group.topics else ''}reads topics that are hidden from you."
     if not group.lag:
         return f"{subject} has read all records."
     outlook = f", and its queue is {group.pace_state}" if group.pace_state else _outlook(group)
-    return f"{subject} is {plural(group.lag, 'record')} behind{outlook}."
+    return f"{subject} is {amount} behind{outlook}."
 
 
 def _outlook(group: GroupSummary) -> str:
@@ -222,7 +223,9 @@ def _outlook(group: GroupSummary) -> str:
         return ", and has no members"
     if not group.is_overdue:
         is_sink = group.name.startswith(SINK_GROUP_PREFIX)
-        return ", which its sink is about to write" if is_sink else ", all from the last minute"
+        # A job may have been sent long before it is due.
+        calm = ", and is keeping up" if group.unit == "job" else ", all from the last minute"
+        return ", which its sink is about to write" if is_sink else calm
     if (rates := group.rates) is None or group.obstacle:
         return f", and {group.obstacle}" if group.obstacle else ", some for over a minute"
     if group.is_falling_behind:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 
 from streamctl.cluster import Cluster
-from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
+from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of, unit_of
 from streamctl.reports.problems import Cause
 from streamctl.reports.queues import visible_queues
 from streamctl.reports.share_groups import queue_problems
@@ -69,9 +69,9 @@ class Diagnosis:
 
     def summary(self) -> str:
         """Summarize the diagnosis in one sentence."""
-        left = counted(self.group.lag, "record")
+        left = ("up to " if self.group.is_bound else "") + counted(self.group.lag, unit_of(self.group.info))
         if self.causes:
-            return f"{left} left to read; {counted(len(self.causes), 'problem')} found."
+            return f"{left.capitalize()} left to read; {counted(len(self.causes), 'problem')} found."
         if self.group.lag:
             return f"No problems found; {left} left to read."
         if self.group.info.HasField("classic") and self.group.info.protocol_type != "consumer":

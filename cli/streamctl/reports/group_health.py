@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, NamedTuple
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.collecting_sinks import SINK_GROUP_PREFIX, is_collecting
 from streamctl.reports.denials import first_names
-from streamctl.reports.groups import gaps_in, partitions_of
+from streamctl.reports.groups import assigned_to, gaps_in, unit_of
 from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep.admin.queues import unfinished_jobs
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.offset_gaps import count_outside
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
-from streamkeep_common.topics import INTERNAL_PREFIX
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -46,6 +46,7 @@ class Lag(NamedTuple):
     records: int
     is_behind: bool
     obstacle: str = ""
+    unit: str = "record"
 
 
 async def group_problems(cluster: Cluster) -> list[Problem]:
@@ -88,7 +89,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
         return {}
     infos, commits = await _describe(cluster, names)
     read = {name: (*assigned_to(infos[name]), *commits[name]) for name in infos if name in commits}
-    partitions = {each for own in read.values() for each in own if not each.topic.startswith(INTERNAL_PREFIX)}
+    partitions = {each for own in read.values() for each in own}
     now_ms = cluster.client.clock.now_ms()
     bounds = await _bounds(cluster, partitions, since=AtTime(now_ms - BEHIND_MS))
     queue_names = [name for name in read if infos[name].protocol_type == QUEUE_PROTOCOL_TYPE]
@@ -96,7 +97,9 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
     lags = {}
     for name, own in read.items():
         lag = await _confirmed_lag(cluster, name, own, commits[name], bounds=bounds, queue=queues.get(name))
-        lags[name] = lag._replace(obstacle=obstacle_of(infos[name], commits[name], now_ms))
+        lags[name] = lag._replace(
+            obstacle=obstacle_of(infos[name], commits[name], now_ms), unit=unit_of(infos[name])
+        )
     return lags
 
 
@@ -151,13 +154,6 @@ async def _confirmed_lag(
     return lag
 
 
-def assigned_to(info: GroupInfo) -> list[TopicPartition]:
-    """Return the partitions that a group's members read, or are about to."""
-    assigned = [each for member in info.members for each in partitions_of((*member.assigned, *member.target))]
-    # Connect's workers subscribe to an internal topic only to form a group, and do not consume it.
-    return [each for each in assigned if not each.topic.startswith(INTERNAL_PREFIX)]
-
-
 def lag_of(
     positions: Mapping[TopicPartition, int],
     ends: Mapping[TopicPartition, int],
@@ -172,21 +168,21 @@ def lag_of(
     Partitions whose leaders did not respond are skipped, because they are reported separately. So are the
     `gaps` that failovers and restores have left in the offsets.
 
-    If the group is a `queue` whose oldest job waits for its due time, the positions stay at that job. Its
-    backlog counts instead, which has an old record if it exceeds the last minute's records.
+    The lag of a `queue` is its unfinished jobs. If the oldest waits for its due time, the positions stay at
+    that job, and the queue is behind if its backlog exceeds the last minute's records.
     """
     if queue is not None and queue.pace.held_back:  # The queue's own notice says why its jobs wait.
         return Lag(queue.pace.held_back, is_behind=False)
     known = {each: offset for each, offset in positions.items() if each in ends and each in recent}
     if queue is not None and _waits_for_later_job(queue):
         recent_count = sum(ends[each] - recent[each] for each in known if recent[each] >= 0)
-        return Lag(queue.backlog, queue.backlog - queue.undecided > recent_count)
+        return Lag(unfinished_jobs(queue), queue.backlog - queue.undecided > recent_count)
 
     def unread_before(each: TopicPartition, end: int) -> int:
         return count_outside((gaps or {}).get(each, ()), known[each], end, end_offset=ends[each])
 
     return Lag(
-        sum(unread_before(each, ends[each]) for each in known),
+        sum(unread_before(each, ends[each]) for each in known) if queue is None else unfinished_jobs(queue),
         any(unread_before(each, recent[each] if recent[each] >= 0 else ends[each]) for each in known),
     )
 
@@ -218,7 +214,7 @@ def falling_behind(before: Mapping[str, Lag], after: Mapping[str, Lag]) -> Itera
     each other group that is behind and stuck.
     """
     for name, lag in after.items():
-        more, left = lag.records - before.get(name, lag).records, counted(lag.records, "record")
+        more, left = lag.records - before.get(name, lag).records, counted(lag.records, lag.unit)
         why = f", and {lag.obstacle}" if lag.obstacle else ""
         if lag.is_behind and more > 0 and lag.obstacle != NEVER_COMMITTED:
             rate = round(more / SAMPLE_INTERVAL_S)

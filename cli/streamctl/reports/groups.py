@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -15,9 +15,13 @@ from streamctl.reports.table import Table
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamctl.text import seconds_text
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep.admin.queues import unfinished_jobs
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.errors import UnknownGroupError
 from streamkeep_common.offset_gaps import count_outside, known_gaps
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
+from streamkeep_common.topics import INTERNAL_PREFIX
+from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing, GroupState, MemberInfo, TopicPartitions
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -51,6 +55,8 @@ class PartitionLag:
     """The time of the commit, or 0 if there is none or it is unknown."""
     gaps: Sequence[range] = ()
     """The offsets that failovers and restores have skipped, which do not count as lag either."""
+    sparse_end: int = 0
+    """Below this offset, some offsets may have no record to read, because of transactions or compaction."""
 
     @property
     def lag(self) -> int | None:
@@ -60,6 +66,11 @@ class PartitionLag:
         return count_outside(
             self.gaps, self._next_offset, self.end - self.trailing_markers, end_offset=self.end
         )
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether `lag` is only an upper bound."""
+        return bool(self.lag) and self.sparse_end > self._next_offset
 
     @property
     def position(self) -> int:
@@ -84,7 +95,7 @@ class PartitionLag:
 
 @dataclass(frozen=True, slots=True)
 class ShareLag(PartitionLag):
-    """A share group's progress in one partition. `committed` is its lowest unfinished offset."""
+    """A queue's or a share group's progress in one partition. `committed` is its lowest unfinished offset."""
 
     unfinished: int | None = None
 
@@ -99,11 +110,12 @@ class ShareLag(PartitionLag):
 
 
 def share_lags(partitions: Iterable[PartitionLag], queues: Iterable[QueueInfo]) -> list[PartitionLag]:
-    """Return the partitions with a share group's progress, which is unknown in those that `queues` lack."""
+    """Return the partitions with the progress of these queues, which is unknown in those that they lack."""
     progress = share_groups.progress_in(queues)
 
     def with_progress(each: PartitionLag) -> PartitionLag:
         lag = ShareLag(each.topic, each.partition, None, None, each.earliest, each.end, each.has_leader)
+        lag = replace(lag, sparse_end=each.sparse_end)
         if (found := progress.get(TopicPartition(each.topic, each.partition))) is None:
             return lag
         return replace(
@@ -121,11 +133,17 @@ class GroupView:
     partitions: Sequence[PartitionLag]
     queues: Sequence[QueueInfo] = ()
     """Only a share group has queues."""
+    redriven: int = 0
+    """A queue's unfinished jobs that were dead letters, and so belong to none of the partitions."""
 
     @property
     def lag(self) -> int:
         """The total lag of the partitions whose leaders responded."""
-        return sum(each.lag or 0 for each in self.partitions)
+        return sum(each.lag or 0 for each in self.partitions) + self.redriven
+
+    @property
+    def is_bound(self) -> bool:
+        return any(each.is_bound for each in self.partitions)
 
     def fields(self) -> dict[str, object]:
         return {
@@ -133,6 +151,28 @@ class GroupView:
             "state": state_text(self.info.state),
             "partitions": [each.fields() for each in self.partitions],
         }
+
+
+def queue_view(info: GroupInfo, partitions: Sequence[PartitionLag], queue: QueueInfo) -> GroupView:
+    """Return the view of a queue's group, whose lag is its unfinished jobs.
+
+    Its committed offsets do not tell those, because they stay at the oldest job that waits.
+    """
+    lags = share_lags(partitions, [queue])
+    in_topic = sum(each.lag for each in queue.partitions)
+    return GroupView(info, lags, redriven=0 if queue.is_incomplete else unfinished_jobs(queue) - in_topic)
+
+
+def unit_of(info: GroupInfo) -> str:
+    """Return what a group's lag counts."""
+    return "job" if info.protocol_type == QUEUE_PROTOCOL_TYPE else "record"
+
+
+def assigned_to(info: GroupInfo) -> list[TopicPartition]:
+    """Return the partitions that a group's members read, or are about to."""
+    assigned = [each for member in info.members for each in partitions_of((*member.assigned, *member.target))]
+    # Connect's workers subscribe to an internal topic only to form a group, and do not consume it.
+    return [each for each in assigned if not each.topic.startswith(INTERNAL_PREFIX)]
 
 
 async def describe_group(cluster: Cluster, name: str) -> GroupView:
@@ -148,23 +188,54 @@ async def describe_group(cluster: Cluster, name: str) -> GroupView:
     if isinstance(committed, StreamkeepError):
         raise committed
     owners = {each: member for member in info.members for each in partitions_of(member.assigned)}
-    wanted = dict.fromkeys(each for member in info.members for each in partitions_of(member.target))
-    topics = await _topics(cluster, {each.topic for each in (*owners, *wanted, *committed)})
+    queue = await cluster.admin.describe_queue(name) if info.protocol_type == QUEUE_PROTOCOL_TYPE else None
+    names = {each.topic for each in (*assigned_to(info), *committed)}
+    topics = await _topics(cluster, names if queue is None else {queue.definition.topic})
     if not topics:
         await warn_of_hidden(cluster, "The group's partitions", "their topics")
-    leaders, gaps = _leaders(topics), gaps_in(topics)
+    leaders = _leaders(topics)
     found = await find_offsets(cluster, [each for each, leader in leaders.items() if leader])
-    lags = {
-        each: replace(
-            _lag(each, owners.get(each), committed.get(each), found.get(each)), gaps=gaps.get(each, ())
-        )
-        for each in sorted(leaders)
-    }
+    lags = [_lag(each, owners.get(each), committed.get(each), found.get(each)) for each in sorted(leaders)]
+    lags = await in_records(cluster, lags, topics)
+    return GroupView(info, lags) if queue is None else queue_view(info, lags, queue)
+
+
+async def in_records(
+    cluster: Cluster, partitions: Iterable[PartitionLag], topics: Sequence[TopicInfo]
+) -> list[PartitionLag]:
+    """Add what is known of the offsets that hold no record to lags that so far count offsets."""
+    gaps, by_name = gaps_in(topics), {each.name: each for each in topics}
+    lags = {TopicPartition(each.topic, each.partition): each for each in partitions}
+    lags = {name: replace(each, gaps=gaps.get(name, ())) for name, each in lags.items()}
     behind = {each: lag.end for each, lag in lags.items() if lag.lag and lag.end is not None}
     record_ends = await cluster.admin.list_offsets(dict.fromkeys(behind, "latest"), skip_markers=True)
     for each, end in record_ends.succeeded.items():
         lags[each] = replace(lags[each], trailing_markers=max(0, behind[each] - end.offset))
-    return GroupView(info, list(lags.values()))
+    for each, replica in (await _leader_replicas(cluster, behind, _leaders(topics))).items():
+        sparse_end = sparse_end_of(by_name[each.topic], replica, behind[each])
+        lags[each] = replace(lags[each], sparse_end=sparse_end)
+    return list(lags.values())
+
+
+def sparse_end_of(topic: TopicInfo, leader: LogDirReplica | None, end: int) -> int:
+    """Return a partition's `PartitionLag.sparse_end`. Unless its leader tells, any offset may be empty."""
+    is_compacted = any(each.name == "cleanup_policy" and "compact" in each.value for each in topic.settings)
+    return end if leader is None or is_compacted else leader.markers_end
+
+
+async def _leader_replicas(
+    cluster: Cluster, wanted: Collection[TopicPartition], leaders: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, LogDirReplica | None]:
+    brokers = {leaders[each] for each in wanted if leaders.get(each)}
+    answers = await cluster.admin.describe_all_log_dirs(brokers) if brokers else {}
+    replicas = {
+        (broker, each.topic, each.partition): each
+        for broker, directories in answers.items()
+        if not isinstance(directories, StreamkeepError)
+        for directory in directories
+        for each in directory.replicas
+    }
+    return {each: replicas.get((leaders[each], *each)) for each in wanted if each in leaders}
 
 
 async def warn_of_partial_lag(cluster: Cluster, view: GroupView) -> None:
@@ -175,10 +246,11 @@ async def warn_of_partial_lag(cluster: Cluster, view: GroupView) -> None:
 
 async def _describe_share_group(cluster: Cluster, info: GroupInfo) -> GroupView:
     queues = await share_groups.queues_of(cluster, info.group)
-    leaders = _leaders(await _topics(cluster, {each.definition.topic for each in queues}))
+    topics = await _topics(cluster, {each.definition.topic for each in queues})
+    leaders = _leaders(topics)
     found = await find_offsets(cluster, [each for each, leader in leaders.items() if leader])
-    lags = share_lags((_lag(each, None, None, found.get(each)) for each in sorted(leaders)), queues)
-    return GroupView(info, lags, queues)
+    lags = [_lag(each, None, None, found.get(each)) for each in sorted(leaders)]
+    return GroupView(info, share_lags(await in_records(cluster, lags, topics), queues), queues)
 
 
 async def list_groups(cluster: Cluster) -> list[GroupListing]:

@@ -86,7 +86,7 @@ async def earlier_letters(client: Client, topic: str) -> DeadLetterEnd | None:
 async def is_empty(client: Client, queue: str, partitions: list[TopicPartition]) -> bool:
     """Return whether every job that was stored before this call returned is finished or dead."""
     # The host learns of new records with a delay, so its progress is compared with the leaders' own ends.
-    if _unfinished(await describe_queue(client, queue)):
+    if unfinished_jobs(await describe_queue(client, queue)):
         return False
     committed = (await fetch_offsets(client, {queue: ()}, timeout_s=client.request_timeout_s))[queue]
     if isinstance(committed, StreamkeepError):
@@ -98,7 +98,7 @@ async def is_empty(client: Client, queue: str, partitions: list[TopicPartition])
     )
 
 
-def _unfinished(info: QueueInfo) -> int:
+def unfinished_jobs(info: QueueInfo) -> int:
     return info.backlog + info.leased + info.waiting + info.blocked
 
 

@@ -9,7 +9,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from streamctl.reports import health_kinds as kinds
-from streamctl.reports.group_health import Commits, assigned_to
+from streamctl.reports.group_health import Commits
+from streamctl.reports.groups import assigned_to
 from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import EVERY, Problem
 from streamctl.reports.queues import describe_queues
