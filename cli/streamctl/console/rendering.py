@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from datetime import UTC, datetime, timedelta
 
@@ -15,6 +16,7 @@ from streamctl.escaping import escape_text
 from streamctl.text import seconds_text, size_text
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
+_FIRST_WORD = re.compile(r"[a-z']+[,;.]?(\s|$)")
 
 
 def plural(number: int, noun: str) -> str:
@@ -23,8 +25,12 @@ def plural(number: int, noun: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """Turn one of streamctl's messages into a sentence, by capitalizing it and adding a final period."""
-    return text[:1].upper() + text[1:] + ("" if text.endswith((".", "?")) or "\n" in text else ".")
+    """Turn one of streamctl's messages into a sentence, by capitalizing it and adding a final period.
+
+    A message that starts with a name, such as `orders:0` or `retention_ms`, keeps its spelling.
+    """
+    opening = text[:1].upper() if _FIRST_WORD.match(text) else text[:1]
+    return opening + text[1:] + ("" if text.endswith((".", "?")) or "\n" in text else ".")
 
 
 def command(*words: object) -> str:

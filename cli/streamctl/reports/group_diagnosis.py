@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
+from importlib.util import find_spec
 
 from streamctl.cluster import Cluster
+from streamctl.reports.collecting_sinks import SINK_GROUP_PREFIX
+from streamctl.reports.denials import may_be_readable
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of, unit_of
 from streamctl.reports.problems import Cause
 from streamctl.reports.queues import visible_queues
@@ -14,6 +17,7 @@ from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.admin.transactions import OpenTransaction
+from streamkeep.connect.control.topics import CONTROL_TOPIC
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_proto.v1.groups_pb2 import (
@@ -61,7 +65,7 @@ class Diagnosis:
     """A consumer group, and the problems that may be slowing it down or blocking it.
 
     The `kind` of each cause is members, processing, partitions, leader, rebalance, retention, topics,
-    transaction or, for a queue or a share group, queue.
+    transaction, connector or, for a queue or a share group, queue.
     """
 
     group: GroupView
@@ -98,7 +102,27 @@ async def diagnose_group(cluster: Cluster, name: str) -> Diagnosis:
         transactions = []
     queues = await visible_queues(cluster, [name] if view.info.protocol_type == QUEUE_PROTOCOL_TYPE else [])
     now_ms = RealClock().now_ms()
-    return Diagnosis(view, [*causes(view, now_ms, transactions), *queue_problems(queues, now_ms)])
+    found = [*causes(view, now_ms, transactions), *queue_problems(queues, now_ms)]
+    return Diagnosis(view, [*await _of_sink(cluster, name), *found])
+
+
+async def _of_sink(cluster: Cluster, group: str) -> list[Cause]:
+    """Report the error of the connector that reads through this group, if the user may see it."""
+    if not (group.startswith(SINK_GROUP_PREFIX) and find_spec("msgspec")):
+        return []
+    from streamctl.reports.connectors import list_connectors
+
+    try:
+        connectors = await list_connectors(cluster) if await may_be_readable(cluster, CONTROL_TOPIC) else []
+    except StreamkeepError as error:
+        cluster.warn(f"Could not check the group's connector: {error}")
+        return []
+    found = []
+    for sink in (it for it in connectors if it.entry.definition.group == group and not it.is_healthy):
+        reasons = (each.status.error.splitlines()[0] for each in sink.tasks if each.status.error)
+        why = f": {reason}" if (reason := next(reasons, "").rstrip(".")) else ""
+        found.append(Cause("connector", sink.name, f"is {sink.state}{why}"))
+    return found
 
 
 def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Cause]:

@@ -189,7 +189,7 @@ class Leader:
             began_s, asked_ms, point = self._clock.monotonic(), self._clock.now_ms(), None
             topics, deleted_below = [source for source, _ in self._copying()], self._deleted_below
             waiter = self._point_waiter
-            async with self._job("take a restore point"):
+            async with self._job("take a restore point in the source"):
                 point = await self._source.take_point(topics) if topics else None
                 if waiter is not None and not waiter.done():
                     waiter.set_result(point or RestorePoint())
@@ -242,7 +242,7 @@ class Leader:
         for _ in range(2):  # A mirror that the first pass has created is tiered in the second.
             has_changed = False
             for name, plan in plans.items():
-                async with self._job(f"update topic {name}"):
+                async with self._job(f"update topic {name} in the destination"):
                     has_changed |= await self._update(plan, source.cluster_id)
             if not has_changed:
                 break
@@ -341,7 +341,7 @@ class Leader:
                 check_s = min(2 * check_s, ROUND_S / 2)
             mirrors = {mirror.name: mirror for _, mirror in self._copying()}
             progress: dict[TopicPartition, Progress] = {}
-            async with self._job("read the mirrors' progress"):
+            async with self._job("read the mirrors' progress in the destination"):
                 progress = await self._read_progress(mirrors)
             # The status keeps a partition's counts while its progress cannot be read.
             known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
@@ -522,12 +522,12 @@ class Leader:
         while True:
             await self._clock.sleep(ROUND_S)
             is_due = False
-            async with self._job("read ACLs"):
+            async with self._job("read ACLs in the source"):
                 if self._copying():
                     await acls.read()
                     is_due = await self._may_follow_access()
             await acls.store()
-            async with self._job("copy ACLs"):
+            async with self._job("copy ACLs to the destination"):
                 if is_due:
                     await acls.apply()
             await acls.store()
@@ -535,13 +535,13 @@ class Leader:
     async def _follow_users(self, users: UserCopier) -> None:
         while True:
             has_work = is_due = False
-            async with self._job("read users"):
+            async with self._job("read users in the source"):
                 if has_work := bool(self._copying()) and await users.read():
                     # After a promotion, the destination's operators decide about its users.
                     await self._destination.refresh()
                     is_due = await self._may_follow_access()
             await users.store()
-            async with self._job("copy users"):
+            async with self._job("copy users to the destination"):
                 if is_due:
                     await users.apply()
             await users.store()
