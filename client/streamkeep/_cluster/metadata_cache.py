@@ -155,8 +155,8 @@ class MetadataCache:
         return {name: known or answers[name] for name, known in found.items()}
 
     async def learn(self, topic_partitions: Iterable[TopicPartition], *, force: bool = False) -> None:
-        """Refresh the metadata now if one of these partitions is missing from its cached topic, which may
-        have gained partitions or been recreated.
+        """Refresh the topics of these partitions now if one is missing from its cached topic, which may
+        have gained partitions or been recreated. Other topics are left out, since there may be thousands.
 
         With `force`, refresh even if none is missing. Topics that are not cached are ignored. If no
         coordinator responds within a second, the cached metadata is kept.
@@ -166,14 +166,11 @@ class MetadataCache:
         if known and (force or not all(self.view.knows(each) for each in known)):
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LEARN_S):
-                    await self.refresh(at_once=True)
+                    await self._refresh([each.topic for each in known], at_once=True)
 
     async def current_topic(self, name: str, *, timeout_s: float) -> TopicView:
-        """Like `topic`, but first refreshes a cached topic as `learn` does, without asking for the others."""
-        if name in self.view.topics:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_LEARN_S):
-                    await self._refresh(name, at_once=True)
+        """Like `topic`, but first refreshes a cached topic as `learn` does."""
+        await self.learn([TopicPartition(name, 0)], force=True)
         return await self.topic(name, timeout_s=timeout_s)
 
     async def _topic_or_error(self, name: str, timeout_s: float) -> TopicView | StreamkeepError:
@@ -186,7 +183,7 @@ class MetadataCache:
         answers, is_new = 0, name not in self._names
         while answers < _MISSING_ROUNDS:
             self._names[name] = None
-            error = await self._refresh(name, at_once=is_new)
+            error = await self._refresh([name], at_once=is_new)
             is_new = False
             known = self.view.topics.get(name)
             if known is not None:
@@ -234,8 +231,8 @@ class MetadataCache:
         """
         return await self._refresh(None, at_once=at_once)
 
-    async def _refresh(self, name: str | None, *, at_once: bool) -> StreamkeepError | None:
-        next_round = self._begin_round(name)
+    async def _refresh(self, names: list[str] | None, *, at_once: bool) -> StreamkeepError | None:
+        next_round = self._begin_round(names)
         if at_once:
             self._is_urgent = True
             self._rested.set()
@@ -255,15 +252,15 @@ class MetadataCache:
             self._end_round(self._next_round, ClosedError("the client was closed"))
             self._notify()  # otherwise tasks that wait for a leader would hang
 
-    def _begin_round(self, name: str | None = None) -> asyncio.Future[StreamkeepError | None]:
-        """Request a refresh of one topic, or by default of all topics in use."""
+    def _begin_round(self, names: list[str] | None = None) -> asyncio.Future[StreamkeepError | None]:
+        """Request a refresh of these topics, or by default of all topics in use."""
         self._loop.check()
         if self.closed:
             raise ClosedError("the client is closed")
-        if name is None:
+        if names is None:
             self._wanted = None
         elif self._wanted is not None:
-            self._wanted[name] = None
+            self._wanted.update(dict.fromkeys(names))
         if self._next_round is None:
             self._next_round = asyncio.get_running_loop().create_future()
         if self._asking is None or self._asking.done():  # An ending loop may cancel it before it starts.
