@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from streamctl.reports.table import Alarming, Table
+from streamctl.reports.unknown import UNKNOWN, Unknown
 from streamctl.text import id_list, size_text
 
 PAGE_ROWS = 100
@@ -77,6 +78,7 @@ class Shown:
 
 
 MISSING = Shown("\N{EN DASH}", is_null=True)
+NOT_KNOWN = Shown(UNKNOWN, is_null=True)
 
 
 def state(text: str) -> Shown:
@@ -85,7 +87,7 @@ def state(text: str) -> Shown:
 
 
 def size(size_bytes: int | None) -> Shown:
-    return MISSING if size_bytes is None else Shown(size_text(size_bytes), size_bytes)
+    return NOT_KNOWN if size_bytes is None else Shown(size_text(size_bytes), size_bytes)
 
 
 def rate_text(per_s: float | None) -> str:
@@ -105,8 +107,8 @@ def _shown(column: str, cell: Any) -> Shown:
         return cell
     if isinstance(cell, int | float):
         return Shown(str(cell) if column in _IDENTIFIERS else f"{cell:,}", cell)
-    if not cell or cell == "-":
-        return MISSING
+    if not cell or cell == "-" or isinstance(cell, Unknown):
+        return NOT_KNOWN if isinstance(cell, Unknown) else MISSING
     if not isinstance(cell, str):
         return Shown(id_list(cell).replace(",", ", "))
     if column in ("STATE", "PERMISSION"):

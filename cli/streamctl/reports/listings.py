@@ -5,9 +5,10 @@ Code that decides something from a listing calls `Admin.list_groups` instead, wh
 
 from __future__ import annotations
 
+from collections.abc import Sized
 from typing import TYPE_CHECKING
 
-from streamkeep_common.errors import IncompleteListingError
+from streamkeep_common.errors import AuthorizationFailedError, IncompleteListingError
 from streamkeep_common.queues import PROTOCOL_TYPE
 
 if TYPE_CHECKING:
@@ -28,6 +29,24 @@ async def readable_groups(cluster: Cluster) -> list[GroupListing]:
     except IncompleteListingError as error:
         cluster.lacks(error)
         return list(error.groups)
+
+
+async def warn_if_none_visible(cluster: Cluster, found: Sized, what: str) -> None:
+    """Keep an empty list of groups, queues or transactions from saying that there are none, if ACLs may hide
+    them. Whoever may describe the cluster can list them all.
+    """
+    if not found and not await _may_describe_cluster(cluster):
+        cluster.warn(f"{what} are left out if ACLs hide them from you.")
+
+
+async def _may_describe_cluster(cluster: Cluster) -> bool:
+    if not cluster.sees_servers:
+        return False
+    try:
+        await cluster.admin.describe_quorum()
+    except AuthorizationFailedError:
+        return False
+    return True
 
 
 async def readable_queues(cluster: Cluster) -> list[str]:

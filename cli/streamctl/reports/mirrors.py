@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from streamctl.reports.table import Alarming, Cell, Table
+from streamctl.reports.unknown import or_unknown
 from streamkeep.mirror import codes
 from streamkeep.mirror.status import MirrorStatus, MirrorTopicStatus
 from streamkeep_common.findings import merged
@@ -60,7 +61,7 @@ def status_tables(link: MirrorStatus) -> list[Table]:
             _state(each.state),
             each.partitions,
             _lag(each.lag_s),
-            each.lag_records,
+            None if each.state == "promoted" else or_unknown(each.lag_records),
             each.holes,
             each.cuts,
         ]

@@ -52,6 +52,10 @@ def internal_topics(names: Collection[str]) -> set[str]:
 async def listed(cluster: Cluster, names: Sequence[str], *, to_change: bool = False) -> list[TopicListing]:
     """Return the named or matched topics, or all if `names` is empty. Raises like `matching`."""
     topics = await cluster.admin.list_topics()
+    if not (names or topics):
+        from streamctl.reports.denials import warn_of_hidden  # It loads the SDK, which slows a start.
+
+        await warn_of_hidden(cluster, "Topics", "them")
     if not names:
         return topics
     wanted = matching(names, [topic.name for topic in topics], to_change=to_change)

@@ -23,6 +23,7 @@ import click
 
 from streamctl.escaping import escape_line
 from streamctl.reports.table import Alarming, Cell, Table
+from streamctl.reports.unknown import Unknown
 
 _GAP = 2
 _MIN_WRAP_WIDTH = 16
@@ -61,7 +62,7 @@ def render(table: Table, *, bold: bool = False, width: int | None = None) -> str
 
 def _column(table: Table, index: int, *, color: bool) -> _Column:
     cells = [row[index] for row in table.rows]
-    is_numeric = bool(cells) and all(isinstance(cell, int | float | None) for cell in cells)
+    is_numeric = bool(cells) and all(isinstance(cell, int | float | Unknown | None) for cell in cells)
     return _Column(table.columns[index], [_text(cell, color=color) for cell in cells], is_numeric)
 
 

@@ -74,7 +74,9 @@ class MirrorTopicStatus:
     None if that is not known, or if the topic is not a mirror.
     """
     lag_records: int | None = None
-    """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
+    """The number of offsets by which the mirror was behind when the link last reported. None if that is
+    unknown, as while no process runs the link.
+    """
     holes: int = 0
     """The number of times that the source deleted records before they were copied."""
     lost_offsets: int = 0
@@ -202,16 +204,23 @@ def link_status(
     stored, details = reported(state.status, topics), compare(state, topics)
     stored = {topic: each for topic, each in stored.items() if each.detail != UNUSED_DETAIL}
     errors = messages((each for each in details if each.kind not in _OF_STATES), Severity.ERROR)
+    found = [_topic(each, stored[each], topics.get(each), state, now_ms) for each in sorted(stored)]
     return MirrorStatus(
         name=name,
         source=state.status.source,
         processes=processes,
         reported_s=_age_s(state.status.time_ms, now_ms) if state.status.time_ms else None,
-        topics=tuple(_topic(each, stored[each], topics.get(each), state, now_ms) for each in sorted(stored)),
+        topics=tuple(found if processes else map(_without_process, found)),
         errors=(*state.status.errors, *errors),
         active_groups=tuple(state.status.active_groups),
         details=tuple(details),
     )
+
+
+def _without_process(status: MirrorTopicStatus) -> MirrorTopicStatus:
+    """Correct what the last process has stored: nothing is copied, and nobody looks at the source."""
+    state = State.STOPPED.value if status.state == State.COPYING else status.state
+    return replace(status, state=state, lag_records=None)
 
 
 def _topic(

@@ -65,14 +65,20 @@ def transaction() -> None:
 @pass_invocation
 def list_(invocation: Invocation, /, *, states: tuple[str, ...], watch_s: float | None) -> None:
     """List transactional ids with the state of their latest transaction."""
+    from streamctl.reports.listings import warn_if_none_visible
     from streamctl.reports.transactions import state_text, transaction_fields, transactions_table
+
+    async def find(cluster: Cluster) -> list[TransactionInfo]:
+        listed = await cluster.admin.list_transactions()
+        await warn_if_none_visible(cluster, listed, "Transactions")
+        return listed
 
     def show(listed: list[TransactionInfo]) -> None:
         found = [each for each in listed if not states or state_text(each.record) in states]
         data, names = [transaction_fields(each) for each in found], [each.transactional_id for each in found]
         emit(invocation, data, transactions_table(found, _now_ms()), names=names)
 
-    query_and_show(invocation, watch_s, lambda cluster: cluster.admin.list_transactions(), show)
+    query_and_show(invocation, watch_s, find, show)
 
 
 @transaction.command(cls=WatchedCommand)

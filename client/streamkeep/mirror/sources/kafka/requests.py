@@ -24,6 +24,7 @@ from streamkeep.mirror.sources.kafka.security import security_settings
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.topics import OFFSETS_TOPIC
 
 GROUPS_PER_REQUEST = 200
 SAMPLE_BYTES = 256 * KIB
@@ -66,6 +67,7 @@ class KafkaRequests:
         self._endpoint = endpoint
         self._client: Any = None
         self._coordinators: dict[str, int] = {}
+        self._hides_offsets = False
         self._is_interrupted = threading.Event()
 
     def interrupt(self) -> None:
@@ -91,6 +93,22 @@ class KafkaRequests:
                     is_active = each.group_state not in _IDLE_STATES
                     groups[each.group_id] = KafkaGroup(is_active, each.protocol_type == "share")
         return groups
+
+    def unhosted_partitions(self) -> list[int]:
+        """Return the partitions of Kafka's offsets topic that have no leader, if the principal may see it.
+
+        Each broker lists only the groups that it hosts, so `groups` lacks theirs without any error.
+        """
+        if self._hides_offsets:
+            return []
+        wanted = [MetadataRequest.MetadataRequestTopic(name=OFFSETS_TOPIC)]
+        with self._connected():
+            (topic,) = self._call(
+                None, MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+            ).topics
+        # Asking again would only add a denial to Kafka's log for each restore point.
+        self._hides_offsets = topic.error_code == errors.TopicAuthorizationFailedError.errno
+        return sorted(each.partition_index for each in topic.partitions if each.leader_id < 0)
 
     def may_describe_cluster(self) -> bool:
         """Return whether the link's principal has Describe on the cluster."""

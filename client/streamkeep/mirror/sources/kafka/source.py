@@ -93,6 +93,10 @@ class KafkaSource:
         try:
             groups = [name for name, each in (await self._groups()).items() if not each.is_share_group]
             found = await self._request(self._requests.group_offsets, groups)
+            if unhosted := await self._request(self._requests.unhosted_partitions):
+                found.unread["*"] = (
+                    f"Kafka may have left groups out: {OFFSETS_TOPIC}-{unhosted[0]} has no leader"
+                )
         except UnsupportedFeatureError as error:
             found = GroupOffsets({}, {"*": error.message})
         point.unread_groups.update(found.unread)
