@@ -58,8 +58,8 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
     encoding: str = "utf-8"
     """The encoding of text files without a byte order mark."""
     key: str | tuple[str, ...] = ()
-    """The field to use as the record key. Several fields, as a list or separated by commas, give a JSON
-    object."""
+    """The field to use as the record key, in any letter case. Several fields, as a list or separated by
+    commas, give a JSON object."""
     timestamp: str | None = None
     """The field with the record's time: ISO 8601 or epoch milliseconds. Default: the time of reading."""
     time_format: str | None = None

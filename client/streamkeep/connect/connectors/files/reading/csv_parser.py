@@ -116,9 +116,9 @@ class CsvParser:
         objects = (b"{%b}" % b",".join(row) for row in zip(*members, strict=True))
         return dict(zip(starts, objects, strict=True)), errors
 
-    def _learn(self, table: Table, rows: list[Fields]) -> list[tuple[int, Column, Sequence[str]]]:
+    def _learn(self, table: Table, rows: list[Fields]) -> list[tuple[int, Column, tuple[str, ...]]]:
         """Return the index of each named column, what these rows add to its type, and its cells."""
-        learned: list[tuple[int, Column, Sequence[str]]] = []
+        learned: list[tuple[int, Column, tuple[str, ...]]] = []
         columns = zip(*(row.cells for row in rows), strict=False)
         for index, (name, cells) in enumerate(zip(table.names, columns, strict=False)):
             if name:
