@@ -19,7 +19,9 @@ from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.compaction.replacement import (
     Replacement,
     carry_out,
+    cleaned_path,
     discard_cleaned,
+    finish_replacement,
     order_replacement,
     withdraw_order,
 )
@@ -32,7 +34,7 @@ from streamkeep_broker.log.recovery.cached_pages import drop_unsealed_pages
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, Checkpoint
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.segment.file_cache import CachedFile
-from streamkeep_broker.log.segment.files import UNREADABLE
+from streamkeep_broker.log.segment.files import LOG_SUFFIX, UNREADABLE
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.log.truncation import TruncationPoint, find_truncation_point, truncate_segments
 from streamkeep_common.errors import CorruptLogError, OffsetOutOfRangeError, StorageFailedError
@@ -95,6 +97,20 @@ class LogRebuilder:
         raised if the segments have changed since compaction read them.
         """
         await self._carry_out(log_dir, log, partial(self._replace_segments, log_dir, log, cleaned, replaced))
+
+    async def recover_with(
+        self, log_dir: OpenDirectory, log: PartitionLog, mended: Sequence[CleanedSegment]
+    ) -> None:
+        """Swap mended segments into a log that has defects, and recover it. See `LogManager.recover_with`."""
+        await self._carry_out(log_dir, log, partial(self._recover_with, log_dir, log, mended))
+
+    async def _recover_with(
+        self, log_dir: OpenDirectory, log: PartitionLog, mended: Sequence[CleanedSegment]
+    ) -> None:
+        if not log.defects:  # only a quarantine can have changed such a log
+            raise StorageFailedError(f"{log!r} has changed since it was found damaged")
+        work = partial(_swap_in_mended, self._disk, log, mended)
+        await self._rebuild(log_dir, log, checkpoint_of(log), work)
 
     async def discard_cleaned(self, log_dir: OpenDirectory, log: PartitionLog) -> None:
         """Delete the temporary files of an abandoned compaction.
@@ -310,6 +326,18 @@ def _warn_of_loss(log: PartitionLog, end_offset: int) -> None:
             end_offset,
             lost,
         )
+
+
+def _swap_in_mended(disk: Disk, log: PartitionLog, mended: Sequence[CleanedSegment]) -> None:
+    """This may be repeated after a failure. A segment whose file is gone has been swapped in already."""
+    finish_replacement(disk, log.path)
+    extent = log.compacted
+    for each in mended:
+        extent = extent.merged(each.extent)
+        replacement = Replacement(each.base_offsets[0], each.end_offset, extent)
+        if disk.exists(cleaned_path(log.path, replacement.base_offset, LOG_SUFFIX)):
+            order_replacement(disk, log.path, replacement, size=each.size)
+            carry_out(disk, log.path, replacement, rename=disk.rename)
 
 
 def _truncate_segments(disk: Disk, log: PartitionLog, cut: TruncationPoint) -> None:

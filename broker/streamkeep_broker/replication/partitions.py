@@ -29,6 +29,7 @@ from streamkeep_broker.replication.image_changes import (
 )
 from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.preferred_read_replica import preferred_read_replica
+from streamkeep_broker.replication.mending.mender import Mender
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.replica_logs import ReplicaLogs
 from streamkeep_broker.replication.replica_trouble import Damage
@@ -156,6 +157,11 @@ class Partitions:
     def failed(self) -> int:
         """The number of assigned replicas that cannot be hosted or whose log directory is offline."""
         return len(self._failed) + sum(self._logs.directory_of(each.log).is_offline for each in self)
+
+    def mend_with(self, make: Callable[[ReplicaReports], Mender]) -> Mender:
+        """Create the mender of corrupt replicas, which needs other brokers. Call this before `begin`."""
+        mender = self._runner.mender = make(self._reports)
+        return mender
 
     def corrupt_logs(self) -> set[PartitionLog]:
         """Return the logs that were found corrupt, and have not been replaced with another replica's copy."""

@@ -1,7 +1,7 @@
 """Tracks whether a replica's data is corrupt or lost, and whether the replica may therefore lead or follow.
 
 A replica with corrupt or lost data reports that to the coordinator. If other replicas have the data, its log
-is emptied and replicated again.
+is emptied and replicated again. Otherwise it is mended in place (see `mending`).
 
 This module performs no I/O.
 """
@@ -40,6 +40,10 @@ class ReplicaTrouble:
     """Whether the coordinator needs this replica's log end offset to elect a leader."""
     was_dismissed: bool = False
     """Whether the replica has been outside the ISR and ELR, so that only an unclean election lets it lead."""
+    findings: int = 0
+    """How often damage was found."""
+    whole_leader: int = 0
+    """The leader whose log has been verified since this one was to be discarded, or 0."""
     _is_reset_allowed: bool = False
     _is_member: bool = True
     _leads_alone: bool = False
@@ -75,6 +79,12 @@ class ReplicaTrouble:
         """
         return self.must_not_follow and self._is_reset_allowed
 
+    @property
+    def is_last_copy(self) -> bool:
+        """Whether the coordinator has left the replica in the ISR or ELR although it is corrupt."""
+        is_answered = self._reported_in != _NEVER and not self._is_reset_allowed
+        return self.damage is Damage.CORRUPT and self._is_member and is_answered
+
     # --- reporting ---
 
     @property
@@ -106,10 +116,11 @@ class ReplicaTrouble:
         if self.damage is Damage.NONE:
             self._reported_in = _NEVER
         self.damage = damage
+        self.findings += 1
 
     def repaired(self) -> None:
         """Mark the replica as undamaged, after its log was reset or accepted as the best remaining copy."""
-        self.damage, self._is_reset_allowed = Damage.NONE, False
+        self.damage, self._is_reset_allowed, self.whole_leader = Damage.NONE, False, 0
 
     def image_changed(self, image: PartitionImage, broker_id: int) -> None:
         """Update the replica's role and its ISR and ELR membership from new partition metadata."""
@@ -135,6 +146,9 @@ class ReplicaTrouble:
             self._reported_in = (session, partition_epoch)
         if may_copy_anew and self.damage is not Damage.NONE:
             self._is_reset_allowed = True
+        elif reported_damage and self.damage is Damage.CORRUPT:
+            # An unclean election may have made it the last copy since it was allowed to discard its log.
+            self._is_reset_allowed, self.whole_leader = False, 0
         else:
             self._forget_loss()
 

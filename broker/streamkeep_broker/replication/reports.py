@@ -155,19 +155,17 @@ class ReplicaReports:
 
     def _describe(self, partition: Partition) -> ReplicaReport:
         """Build the report that tells the coordinator where the replica's log ends and if it is damaged."""
-        # For an election, only the records before the first corruption count. A damage report gives the real
-        # log end, which shows whether any data is left.
+        # The records after a hole count for an election, because a leader fills its holes from the others.
         log, trouble = partition.log, self._troubles[partition]
         lacks_end = any(defect.offset >= log.log_end_offset for defect in log.defects)
-        defects = () if trouble.reports_damage else log.defects
-        end_offset = min([log.log_end_offset, *(defect.offset for defect in defects)])
         return ReplicaReport(
             topic_id=log.topic_id,
             partition=log.partition,
             partition_epoch=partition.partition_epoch,
             damaged=trouble.reports_damage,
-            last_epoch=log.leader_epochs.at(end_offset - 1),
-            log_end_offset=end_offset,
+            last_epoch=log.last_epoch,
+            log_end_offset=log.log_end_offset,
+            has_holes=trouble.damage is Damage.CORRUPT,
             may_lack_end=lacks_end and not trouble.was_dismissed,  # or its election would be repeated forever
         )
 

@@ -11,8 +11,10 @@ from typing import Protocol
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Key, PartitionLog
 from streamkeep_broker.mirroring.cuts import apply_cuts, needs_cut
+from streamkeep_broker.replication.mending.mender import Mender
 from streamkeep_broker.replication.next_step import ReplicaFacts, Step, next_step
 from streamkeep_broker.replication.partition import Partition
+from streamkeep_broker.replication.replica_trouble import Damage, ReplicaTrouble
 from streamkeep_broker.replication.reports import ReplicaReports
 from streamkeep_broker.tier.elections import needs_takeover, take_over
 from streamkeep_broker.tier.state import SETTLED
@@ -52,6 +54,9 @@ class ReplicaRunner:
     `reconsider` must call `advance` with the newest metadata. It is called when a fact of a replica has
     changed here.
     """
+
+    mender: Mender | None = None
+    """Looks after corrupt replicas. Assign it before the first step."""
 
     def __init__(
         self,
@@ -96,6 +101,8 @@ class ReplicaRunner:
         if self._is_stopped or partition.log in self._repairs:
             return
         self._reports.image_changed(partition, image)
+        if self.mender is not None:
+            self.mender.update(partition, image)
         facts = self._facts(partition, image, hint)
         step = next_step(facts)
         if facts.is_elected and not facts.is_leading and not facts.must_not_lead:
@@ -120,6 +127,8 @@ class ReplicaRunner:
         for timer in self._kept.values():
             timer.cancel()
         await cancel_and_wait(*self._repairs.values())
+        if self.mender is not None:
+            await self.mender.stop()
 
     def _facts(self, partition: Partition, image: PartitionImage, hint: LeaderHint | None) -> ReplicaFacts:
         log, trouble = partition.log, self._reports.trouble(partition)
@@ -134,10 +143,15 @@ class ReplicaRunner:
             must_not_lead=trouble.must_not_lead,
             must_not_follow=trouble.must_not_follow,
             may_be_reset=trouble.may_be_reset,
-            is_kept=log in self._kept,
+            is_kept=log in self._kept or self._may_be_needed(log, trouble, image.leader),
             needs_cut=partition.mirror is not None and needs_cut(log, partition.mirror),
             needs_takeover=is_elected and partition.tier is not None and needs_takeover(partition.tier),
         )
+
+    def _may_be_needed(self, log: PartitionLog, trouble: ReplicaTrouble, leader: int) -> bool:
+        """Return whether a corrupt log may have records that the leader has lost."""
+        has_records = trouble.damage is Damage.CORRUPT and log.size_bytes > 0
+        return self.mender is not None and has_records and trouble.whole_leader != leader
 
     def _is_offline(self, log: PartitionLog) -> bool:
         """Return whether the log's directory is offline, or the broker has given up the log."""

@@ -25,10 +25,12 @@ class LogDirsService:
         logs: LogManager,
         corrupt: Callable[[], Collection[PartitionLog]] = set,
         unreadable: Container[PartitionLog] = (),
+        lost: Container[PartitionLog] = (),
     ) -> None:
         self._logs = logs
         self._corrupt = corrupt
         self._unreadable = unreadable
+        self._lost = lost
 
     async def describe(self, _request: DescribeLogDirsRequest, _call: CallInfo) -> DescribeLogDirsResponse:
         """Describe all directories and their logs, in configuration order."""
@@ -52,6 +54,7 @@ class LogDirsService:
                     now_ms=self._logs.now_ms(),
                     is_corrupt=log in corrupt,
                     is_unreadable=log in self._unreadable,
+                    is_lost=log in self._lost,
                 )
                 for log in self._logs
                 if self._logs.directory_of(log) is directory
@@ -74,7 +77,13 @@ def _retained_since_ms(log: PartitionLog, now_ms: int) -> int:
 
 
 def _replica(
-    log: PartitionLog, backlog_bytes: int, *, now_ms: int, is_corrupt: bool, is_unreadable: bool
+    log: PartitionLog,
+    backlog_bytes: int,
+    *,
+    now_ms: int,
+    is_corrupt: bool,
+    is_unreadable: bool,
+    is_lost: bool,
 ) -> LogDirReplica:
     return LogDirReplica(
         topic=log.topic,
@@ -94,6 +103,7 @@ def _replica(
         damage=str(log.defects[0]) if log.defects else "",
         is_corrupt=is_corrupt,
         has_unreadable_records=is_unreadable,
+        has_lost_records=is_lost,
         tombstones_dropped_end=log.compacted.dropped_end,
         uploaded_record_bytes=log.owner.uploaded_record_bytes,
         given_up_end=log.given_up.end_offset,

@@ -287,9 +287,14 @@ RECORDS_UNREADABLE = _lasting(
     category="log-dir",
     audience=Audience.CLUSTER_AND_TOPICS,
     template="records of {logs} are corrupt, and no in-sync replica has them",
-    step="first start any stopped broker that has a replica; otherwise restore them from a "
-    "mirror, a backup or a copy of the file, or else delete them; `streamctl log verify` "
-    "finds their offsets",
+    step="restore them from a mirror, a backup or a copy of the file, or else delete them; "
+    "`streamctl log verify` finds their offsets",
+    cases={
+        "copies-left": Wording(
+            step="another replica may have them, so keep all files and start any stopped broker; "
+            "if this lasts, the leader's log says why it cannot copy them"
+        )
+    },
     without_topics="records are corrupt in topics that you may not describe, and no in-sync replica has them",
 )
 """Records are corrupt, and neither an in-sync replica nor the bucket can serve them."""

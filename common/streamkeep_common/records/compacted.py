@@ -127,15 +127,20 @@ def emptied_frame(header: FrameHeader, leader_flags: int = 0) -> bytes:
 
 
 def rest_of_frame(frame: bytes, header: FrameHeader, offset: int) -> bytes:
-    """Re-encode a stored batch with only its records from `offset` onward.
-
-    `offset` must lie within the batch, after its first offset. The result is marked as compacted and is never
-    transactional, so do not use this on a transactional batch.
-    """
+    """Re-encode a stored batch with only its records from `offset` onward, which must not be its first."""
     assert header.base_offset < offset < header.next_offset, f"{offset} is not within the frame"
+    return part_of_frame(frame, header, offset, header.next_offset)
+
+
+def part_of_frame(frame: bytes, header: FrameHeader, offset: int, end_offset: int) -> bytes:
+    """Re-encode a stored batch with only its records from `offset` up to `end_offset`.
+
+    The result is marked as compacted and is never transactional, so do not use this on a transactional batch.
+    """
+    assert header.base_offset <= offset < end_offset <= header.next_offset, "the part lies within the frame"
     (batch,) = LogSegment.FromString(frame).batches
     columns = decode_batch(batch, check=False, null_headers=True)
-    first = bisect_left(columns.offsets, offset)
+    first, end = bisect_left(columns.offsets, offset), bisect_left(columns.offsets, end_offset)
     stamp = Stamp(
         header.leader_epoch,
         header.append_time_ms,
@@ -146,12 +151,12 @@ def rest_of_frame(frame: bytes, header: FrameHeader, offset: int) -> bytes:
     )
     return compacted_frame(
         offset,
-        header.next_offset,
+        end_offset,
         stamp,
-        offsets=columns.offsets[first:],
-        keys=[None] * (len(columns) - first) if columns.keys is None else columns.keys[first:],
-        values=columns.values[first:],
-        timestamps_ms=columns.timestamps_ms[first:],
-        headers={index - first: pairs for index, pairs in columns.headers.items() if index >= first},
+        offsets=columns.offsets[first:end],
+        keys=[None] * (end - first) if columns.keys is None else columns.keys[first:end],
+        values=columns.values[first:end],
+        timestamps_ms=columns.timestamps_ms[first:end],
+        headers={index - first: pairs for index, pairs in columns.headers.items() if first <= index < end},
         codec=codec_of(header.attributes),
     )

@@ -3213,6 +3213,7 @@ class ReplicaReport(_message.Message):
     LAST_EPOCH_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     MAY_LACK_END_FIELD_NUMBER: _builtins.int
+    HAS_HOLES_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -3231,6 +3232,8 @@ class ReplicaReport(_message.Message):
     """The damage is that acknowledged records may be missing from the end of the log. If the replica is the last one
     in the ISR and ELR, an unclean recovery elects the longest log. Not set once the replica has been outside them.
     """
+    has_holes: _builtins.bool
+    """The log is corrupt, so an intact one that is equally long is elected instead."""
     def __init__(
         self,
         *,
@@ -3241,10 +3244,11 @@ class ReplicaReport(_message.Message):
         last_epoch: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
         may_lack_end: _builtins.bool = ...,
+        has_holes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged", b"damaged", "last_epoch", b"last_epoch", "log_end_offset", b"log_end_offset", "may_lack_end", b"may_lack_end", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged", b"damaged", "has_holes", b"has_holes", "last_epoch", b"last_epoch", "log_end_offset", b"log_end_offset", "may_lack_end", b"may_lack_end", "partition", b"partition", "partition_epoch", b"partition_epoch", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -46,6 +46,16 @@ class ReplicationServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.FromString,
                 _registered_method=True)
+        self.ReadCopy = channel.unary_unary(
+                '/streamkeep.v1.ReplicationService/ReadCopy',
+                request_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyResponse.FromString,
+                _registered_method=True)
+        self.CheckLog = channel.unary_unary(
+                '/streamkeep.v1.ReplicationService/CheckLog',
+                request_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogResponse.FromString,
+                _registered_method=True)
         self.ProbeRecords = channel.stream_stream(
                 '/streamkeep.v1.ReplicationService/ProbeRecords',
                 request_serializer=streamkeep__proto_dot_v1_dot_vitals__pb2.Echo.SerializeToString,
@@ -78,6 +88,20 @@ class ReplicationServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadCopy(self, request, context):
+        """Reads intact frames from any replica, even a damaged one, to fill a hole in the caller's log.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CheckLog(self, request, context):
+        """Verifies a replica's whole log. A damaged follower asks its leader before it gives up its own copy.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ProbeRecords(self, request_iterator, context):
         """Answers each probe with a message of the same size. It is opened on the record port, like Replicate.
         """
@@ -104,6 +128,16 @@ def add_ReplicationServiceServicer_to_server(servicer, server):
                     servicer.HashReplicas,
                     request_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.SerializeToString,
+            ),
+            'ReadCopy': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadCopy,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyResponse.SerializeToString,
+            ),
+            'CheckLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckLog,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogResponse.SerializeToString,
             ),
             'ProbeRecords': grpc.stream_stream_rpc_method_handler(
                     servicer.ProbeRecords,
@@ -171,6 +205,60 @@ class ReplicationService:
             '/streamkeep.v1.ReplicationService/HashReplicas',
             streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_replication__pb2.HashReplicasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadCopy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.ReplicationService/ReadCopy',
+            streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_replication__pb2.ReadCopyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.ReplicationService/CheckLog',
+            streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_replication__pb2.CheckLogResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -44,6 +44,10 @@ class ReplicationServiceStub:
     """
     HashReplicas: _grpc.UnaryUnaryMultiCallable[_replication_pb2.HashReplicasRequest, _replication_pb2.HashReplicasResponse]
     """Hashes the contents of replicas, so that they can be compared between brokers."""
+    ReadCopy: _grpc.UnaryUnaryMultiCallable[_replication_pb2.ReadCopyRequest, _replication_pb2.ReadCopyResponse]
+    """Reads intact frames from any replica, even a damaged one, to fill a hole in the caller's log."""
+    CheckLog: _grpc.UnaryUnaryMultiCallable[_replication_pb2.CheckLogRequest, _replication_pb2.CheckLogResponse]
+    """Verifies a replica's whole log. A damaged follower asks its leader before it gives up its own copy."""
     ProbeRecords: _grpc.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]
     """Answers each probe with a message of the same size. It is opened on the record port, like Replicate."""
     ProbeCalls: _grpc.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]
@@ -61,6 +65,10 @@ class ReplicationServiceAsyncStub(ReplicationServiceStub):
     """
     HashReplicas: _aio.UnaryUnaryMultiCallable[_replication_pb2.HashReplicasRequest, _replication_pb2.HashReplicasResponse]  # type: ignore[assignment]
     """Hashes the contents of replicas, so that they can be compared between brokers."""
+    ReadCopy: _aio.UnaryUnaryMultiCallable[_replication_pb2.ReadCopyRequest, _replication_pb2.ReadCopyResponse]  # type: ignore[assignment]
+    """Reads intact frames from any replica, even a damaged one, to fill a hole in the caller's log."""
+    CheckLog: _aio.UnaryUnaryMultiCallable[_replication_pb2.CheckLogRequest, _replication_pb2.CheckLogResponse]  # type: ignore[assignment]
+    """Verifies a replica's whole log. A damaged follower asks its leader before it gives up its own copy."""
     ProbeRecords: _aio.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]  # type: ignore[assignment]
     """Answers each probe with a message of the same size. It is opened on the record port, like Replicate."""
     ProbeCalls: _aio.StreamStreamMultiCallable[_vitals_pb2.Echo, _vitals_pb2.Echo]  # type: ignore[assignment]
@@ -87,6 +95,22 @@ class ReplicationServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_replication_pb2.HashReplicasResponse, _abc.Awaitable[_replication_pb2.HashReplicasResponse]]:
         """Hashes the contents of replicas, so that they can be compared between brokers."""
+
+    @_abc_1.abstractmethod
+    def ReadCopy(
+        self,
+        request: _replication_pb2.ReadCopyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replication_pb2.ReadCopyResponse, _abc.Awaitable[_replication_pb2.ReadCopyResponse]]:
+        """Reads intact frames from any replica, even a damaged one, to fill a hole in the caller's log."""
+
+    @_abc_1.abstractmethod
+    def CheckLog(
+        self,
+        request: _replication_pb2.CheckLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replication_pb2.CheckLogResponse, _abc.Awaitable[_replication_pb2.CheckLogResponse]]:
+        """Verifies a replica's whole log. A damaged follower asks its leader before it gives up its own copy."""
 
     @_abc_1.abstractmethod
     def ProbeRecords(

@@ -268,7 +268,7 @@ class ReplicatedCoordinator(FakeCoordinator):
     def _compare(self, partition: PartitionImage, broker_id: int, report: ReplicaReport) -> None:
         """Once all of the last members have said how far they go, the greatest leads."""
         ends = self._ends.setdefault((partition.topic_id, partition.partition), {})
-        ends[broker_id] = (report.last_epoch, report.log_end_offset)
+        ends[broker_id] = (report.last_epoch, report.log_end_offset, not report.has_holes)
         if set(ends) >= set(partition.last_members):
             leader = max(partition.last_members, key=ends.__getitem__)
             self.stand(partition, isr=(leader,), leader=leader, last_members=())

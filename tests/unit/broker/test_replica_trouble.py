@@ -81,7 +81,9 @@ async def test_a_broker_with_a_damaged_replica_is_not_elected_before_that_is_kno
 
 
 @replicated
-async def test_of_the_last_members_a_damaged_one_goes_as_far_as_it_is_whole(cluster: Cluster) -> None:
+async def test_of_the_last_members_an_intact_one_goes_before_an_equally_long_damaged_one(
+    cluster: Cluster,
+) -> None:
     await cluster.start()
     await three_batches(cluster)
     damaged = cluster.leader
@@ -95,8 +97,8 @@ async def test_of_the_last_members_a_damaged_one_goes_as_far_as_it_is_whole(clus
     await cluster.until(lambda: cluster.image.leader != 0)
     # Each broker's first report counts: once there is a leader, the damaged replica reports its damage too.
     reports = reversed(cluster.coordinator.reports)
-    ends = {broker: (each.damaged, each.log_end_offset) for broker, each in reports}
-    assert ends == {broker: (False, 1 if broker == damaged.id else 3) for broker in BROKERS}
+    ends = {broker: (each.damaged, each.log_end_offset, each.has_holes) for broker, each in reports}
+    assert ends == {broker: (False, 3, broker == damaged.id) for broker in BROKERS}
     assert cluster.image.leader != damaged.id
     await whole(cluster, damaged)
     assert await cluster.consume() == [b"a", b"b", b"c"]

@@ -85,11 +85,14 @@ class CleanedSegment:
     removed_records: int
     read_bytes: int
     has_tombstones: bool
+    copied_end: int = 0
+    """For a mended segment, how far the copies that it has batches from were compacted."""
 
     @property
     def extent(self) -> Extent:
         """How far the log is compacted once this segment and those before it are in place."""
-        return Extent(min(self.end_offset, self.mapped_end), self.dropped_end, self.mapped_end)
+        compacted_end = max(self.mapped_end, self.copied_end)
+        return Extent(min(self.end_offset, self.mapped_end), self.dropped_end, compacted_end)
 
 
 def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment]:

@@ -84,6 +84,12 @@ def recover_extent(
     return extent
 
 
+def read_extent(disk: Disk, directory: Path) -> Extent | None:
+    """Return how far a closed log's files say that it is compacted, or None if one is damaged. Blocking."""
+    own, copied = (_read(disk, directory / name) for name in (COMPACTION_NAME, COPIED_COMPACTION_NAME))
+    return None if own is None or copied is None else own.merged(copied)
+
+
 def read_own_extent(disk: Disk, directory: Path) -> Extent | None:
     """Return how far this replica has itself compacted the log, or None if the state file is damaged.
 

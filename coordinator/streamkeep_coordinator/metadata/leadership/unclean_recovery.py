@@ -34,6 +34,8 @@ class LogReach(NamedTuple):
 
     last_epoch: int
     log_end_offset: int
+    is_intact: bool = True
+    """This only breaks ties, because a leader fills its holes from the other replicas."""
 
 
 class _Report(NamedTuple):
@@ -77,7 +79,7 @@ class UncleanRecovery:
         if waiting is None or waiting.partition_epoch < report.partition_epoch:
             waiting = self._waiting[key] = _Waiting(report.partition_epoch, {})
         if waiting.partition_epoch == report.partition_epoch:
-            reach = LogReach(report.last_epoch, report.log_end_offset)
+            reach = LogReach(report.last_epoch, report.log_end_offset, not report.has_holes)
             waiting.reports[broker_id] = _Report(broker_epoch, reach)
 
     def reach(self, image: ClusterImage, partition: PartitionImage) -> dict[int, LogReach]:
