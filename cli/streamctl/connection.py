@@ -80,3 +80,8 @@ def ask(invocation: Invocation, work: Callable[[Cluster], Awaitable[T]]) -> T:
             return await work(cluster)
 
     return run(connect())
+
+
+def asking(invocation: Invocation, work: Callable[..., Awaitable[T]], *arguments: object) -> Callable[[], T]:
+    """Return a function that runs `work(cluster, *arguments)` as `ask` does, each time that it is called."""
+    return lambda: ask(invocation, lambda cluster: work(cluster, *arguments))

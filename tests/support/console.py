@@ -78,6 +78,11 @@ class Reply(NamedTuple):
     text: str
 
 
+def shown_in(reply):
+    """Return the field in which a page or a preview carries what it shows, if it has one."""
+    return dict(re.findall(r'name="(shown)" value="([^"]*)"', reply.text))
+
+
 class Visitor:
     """One browser's cookie and CSRF token. It connects to `port` directly, as a proxy for `origin` would."""
 

@@ -71,7 +71,8 @@ def defaults(
     streamctl cluster defaults --set retention_ms=3d --dry-run    the topics at risk
     streamctl cluster defaults --unset retention_ms
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import default_facts
     from streamctl.reports.setting_losses import losses_of_defaults
 
     def alter(*, validate_only: bool) -> AlterTopicDefaultsResponse:
@@ -93,7 +94,8 @@ def defaults(
         note(f"{counted(len(losses) - TOPICS_NAMED, 'further warning')} of this kind left out.")
     if not dry_run:
         if losses or any(each.setting != "max_compaction_lag_ms" for each in effects.risks):
-            require_confirmation(invocation, "Change the defaults?", yes=yes)
+            shows = asking(invocation, default_facts)
+            require_confirmation(invocation, "Change the defaults?", yes=yes, shows=shows)
         elif effects.risks:  # Compacting sooner deletes no key's latest value.
             confirm("Change the defaults?", yes=yes)
         effects = alter(validate_only=False)

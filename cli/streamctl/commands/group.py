@@ -242,7 +242,8 @@ def reset(
     if it moves forward, as with --to-latest. The command counts both first. `--shift-by 0` leaves a queue's
     valid offsets and jobs alone.
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import group_facts
     from streamctl.reports.group_resets import (
         application_warning,
         apply_resets,
@@ -259,7 +260,8 @@ def reset(
         note(warning)
     what = f"{counted(len(planned), 'partition')} of group '{name}'"
     if not dry_run:
-        confirm_change(invocation, f"Reset {what}?", yes=yes)
+        shows = asking(invocation, group_facts, [name], {each.topic_partition.topic for each in planned})
+        confirm_change(invocation, f"Reset {what}?", yes=yes, shows=shows)
         ask(invocation, lambda cluster: apply_resets(cluster, name, planned))
     emit(invocation, [each.fields() for each in planned], resets_table(planned))
     note(f"{'Would reset' if dry_run else 'Reset'} {what}.")
@@ -301,9 +303,10 @@ def _reset_target(
 @pass_invocation
 def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_run: bool) -> None:
     """Delete empty groups and their committed offsets. Asks for confirmation on a terminal."""
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
     from streamctl.errors import check_outcomes
     from streamctl.reports.affected_jobs import group_deletion_warnings
+    from streamctl.reports.facts import group_facts
 
     def work(*, validate_only: bool) -> Outcomes[str, GroupOutcome]:
         return ask(
@@ -314,7 +317,10 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     for warning in ask(invocation, lambda cluster: group_deletion_warnings(cluster, names)):
         note(warning)
     if not dry_run:
-        confirm_change(invocation, f"Delete {', '.join(names)} and all committed offsets?", yes=yes)
+        shows = asking(invocation, group_facts, names)
+        confirm_change(
+            invocation, f"Delete {', '.join(names)} and all committed offsets?", yes=yes, shows=shows
+        )
         check_outcomes(work(validate_only=False), "groups were not deleted")
     emit(invocation, list(names), Table(("GROUP",), [(name,) for name in names]))
     note(f"{'Would delete' if dry_run else 'Deleted'} {counted(len(names), 'group')}.")
@@ -344,13 +350,15 @@ def delete_offsets(
 
     The group may have members, but none of them may subscribe to these topics.
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import group_facts
     from streamctl.reports.group_resets import plan_deletion
 
     planned = ask(invocation, lambda cluster: plan_deletion(cluster, name, names))
     what = f"{counted(len(planned), 'committed offset')} of group '{name}'"
     if planned and not dry_run:
-        confirm_change(invocation, f"Delete {what}?", yes=yes)
+        shows = asking(invocation, group_facts, [name], {each.topic for each in planned})
+        confirm_change(invocation, f"Delete {what}?", yes=yes, shows=shows)
         ask(invocation, lambda cluster: cluster.admin.delete_group_offsets(name, planned))
     rows = [(*each, offset) for each, offset in planned.items()]
     data = [dict(zip(("topic", "partition", "committed"), row, strict=True)) for row in rows]

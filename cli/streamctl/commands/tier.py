@@ -17,6 +17,7 @@ from streamctl.invocation import (
     usage_errors,
     yes_option,
 )
+from streamctl.previews import Facts
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.durations import Milliseconds
@@ -151,12 +152,18 @@ def _choose(invocation: Invocation, *, adopts: bool, dry_run: bool, yes: bool) -
         await choose(validate_only=validate_only)
         return await cluster.admin.describe_tier()
 
+    def facts() -> Facts:
+        status = ask(invocation, partial(run, validate_only=True))
+        return {"the bucket": (status.url, status.folder, status.is_held)}
+
     verb, found = "adopt" if adopts else "ignore", ask(invocation, partial(run, validate_only=True))
     if dry_run:
         note(f"Would {verb} {found.url}/{found.folder}." if found.is_held else "There is nothing to choose.")
     else:
         if found.is_held:
-            confirm_change(invocation, f"{verb.title()} {found.url}/{found.folder}? This is final.", yes=yes)
+            confirm_change(
+                invocation, f"{verb.title()} {found.url}/{found.folder}? This is final.", yes=yes, shows=facts
+            )
         found = ask(invocation, partial(run, validate_only=False))
         note(f"The cluster uses {found.url}/{found.folder}. `streamctl tier status` shows its uploads.")
     if invocation.is_data:

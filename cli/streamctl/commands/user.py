@@ -116,7 +116,8 @@ def delete(invocation: Invocation, /, *, name: str, yes: bool, dry_run: bool) ->
     Rules that deny it something stay. A certificate of the same name loses the rights too.
     """
     from streamctl.commands.acl.consequences import consequences
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import access_facts
 
     names = ask(invocation, lambda cluster: cluster.admin.list_users())
     if name not in names:
@@ -127,7 +128,8 @@ def delete(invocation: Invocation, /, *, name: str, yes: bool, dry_run: bool) ->
         note(f"warning: {warning}")
     what = f"user {name}" + (f" and its {counted(len(rights), 'allow rule')}" if rights else "")
     if not dry_run:
-        confirm_change(invocation, f"Delete {what}?", yes=yes)
+        shows = asking(invocation, access_facts)
+        confirm_change(invocation, f"Delete {what}?", yes=yes, shows=shows)
     ask(invocation, lambda cluster: cluster.admin.delete_user(name, validate_only=dry_run))
     _report(invocation, name, f"{'Would delete' if dry_run else 'Deleted'} {what}.")
 

@@ -14,8 +14,10 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from streamctl.console.guard import LOGIN_PATH, is_change
+from streamctl.console.previews import check_shown
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, DeniedError, ExitCode, MissingTopicError, as_command_error
+from streamctl.previews import Facts, StalePreviewError
 from streamkeep._topics.hidden_topics import hides_topics
 from streamkeep.errors import (
     AuthenticationFailedError,
@@ -66,6 +68,7 @@ class Outage(NamedTuple):
 Handler = Callable[[Visit], Awaitable[Response]]
 View = Callable[[Visit], Awaitable[Values]]
 Action = Callable[[Visit], Awaitable[Done]]
+Shows = Callable[[Visit], Awaitable[Facts]]
 Updates = Callable[[Visit], AsyncGenerator[Update, None]]
 H = TypeVar("H", bound=Handler)
 
@@ -87,6 +90,8 @@ class Section:
     path: str
     icon: str = ""
     endpoints: list[Endpoint] = field(default_factory=list)
+    actions: dict[str, Shows | None] = field(default_factory=dict)
+    """By the path of each action, what its dialog shows."""
 
     def route(self, method: str, path: str) -> Callable[[H], H]:
         """Return a decorator that registers a handler that builds its own HTTP response."""
@@ -101,9 +106,14 @@ class Section:
         """Return a decorator that registers a page. The decorated function returns the template's values."""
         return lambda view: self.route("GET", path)(lambda visit: _show(visit, template, view))
 
-    def action(self, path: str) -> Callable[[Action], Handler]:
-        """Return a decorator that registers the POST handler for a form that modifies the cluster."""
-        return lambda action: self.route("POST", path)(lambda visit: _act(visit, action))
+    def action(self, path: str, *, shows: Shows | None) -> Callable[[Action], Handler]:
+        """Return a decorator that registers the POST handler for a form that modifies the cluster.
+
+        `shows` reads the facts on which the form's dialog rests. The action runs only if the form's field
+        `shown` has the same. It is None only if the form's own fields say all that the action does.
+        """
+        self.actions[path] = shows
+        return lambda action: self.route("POST", path)(lambda visit: _act(visit, action, shows))
 
     def stream(self, method: str, path: str) -> Callable[[Updates], Handler]:
         """Return a decorator that registers a generator of page updates to stream to the browser."""
@@ -124,6 +134,8 @@ def describe_failure(error: Exception) -> tuple[int, str]:
     failure = error if isinstance(error, CommandError) else as_command_error(error)
     if isinstance(error, AuthorizationFailedError | DeniedError):
         return 403, failure.message
+    if isinstance(error, StalePreviewError):
+        return 409, failure.message
     return _STATUSES.get(failure.exit_code, 400), failure.message
 
 
@@ -223,7 +235,10 @@ def _page(visit: Visit, template: str, values: Values, status: int = 200) -> Res
     return HTMLResponse(visit.render(template, **values, outcome=message, outcome_warnings=warnings), status)
 
 
-async def _act(visit: Visit, action: Action) -> Response:
+async def _act(visit: Visit, action: Action, shows: Shows | None) -> Response:
+    if shows is not None:
+        facts = await shows(visit)
+        check_shown(visit.text("shown"), facts)
     done = await action(visit)
     visit.session.message, visit.session.warnings = done.message, visit.notes
     await visit.console.sampler.refresh()

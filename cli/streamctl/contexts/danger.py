@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import click
 
@@ -12,15 +12,35 @@ from streamctl.contexts.target import Target, find_target
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
 from streamctl.invocation import Invocation
+from streamctl.previews import Facts, fingerprint, refuse_if_changed
 from streamctl.ui.output import confirm, is_colourful, note
 
+Shows = Callable[[], Facts]
+"""Reads the facts on which a prompt rests."""
 
-def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
+
+def confirm_change(invocation: Invocation, question: str, *, yes: bool, shows: Shows | None = None) -> None:
     """Ask the user to confirm a destructive change. Raises click.Abort if the user does not confirm.
 
     If the cluster's context is marked as dangerous, the user must type its name. Without a terminal, such a
     context requires --yes.
+
+    Raises StalePreviewError if the facts that the prompt `shows` have changed by the time of the answer.
     """
+    if shows is None or not is_asked(yes=yes):
+        _ask(invocation, question, yes=yes)
+        return
+    shown = fingerprint(shows())
+    _ask(invocation, question, yes=yes)
+    refuse_if_changed(shown, shows(), advice="run the command again")
+
+
+def is_asked(*, yes: bool) -> bool:
+    """Return whether a confirmation will wait for the user's answer."""
+    return not yes and _can_ask()
+
+
+def _ask(invocation: Invocation, question: str, *, yes: bool) -> None:
     context = find_target(invocation).context
     if yes or context is None or not context.danger:
         confirm(question, yes=yes)
@@ -41,21 +61,25 @@ def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
         raise click.Abort
 
 
-def require_confirmation(invocation: Invocation, question: str, *, yes: bool) -> None:
+def require_confirmation(
+    invocation: Invocation, question: str, *, yes: bool, shows: Shows | None = None
+) -> None:
     """Like `confirm_change`, for a change whose extent the user has not named. It always needs an answer."""
     if not (yes or _can_ask()):
         raise CommandError(
             "there is no terminal for confirmation, so nothing was changed; pass --yes", ExitCode.USAGE
         )
-    confirm_change(invocation, question, yes=yes)
+    confirm_change(invocation, question, yes=yes, shows=shows)
 
 
-def confirm_losses(invocation: Invocation, losses: Sequence[str], question: str, *, yes: bool) -> None:
+def confirm_losses(
+    invocation: Invocation, losses: Sequence[str], question: str, *, yes: bool, shows: Shows
+) -> None:
     """Show which stored records a change would delete or strand, and require an answer if there are any."""
     for each in losses:
         note(each)
     if losses:
-        require_confirmation(invocation, question, yes=yes)
+        require_confirmation(invocation, question, yes=yes, shows=shows)
 
 
 def warn_of(invocation: Invocation, target: Target) -> None:

@@ -10,6 +10,7 @@ from http import HTTPStatus
 import msgspec
 
 from streamctl.errors import CommandError, ExitCode, did_you_mean
+from streamctl.previews import Facts
 from streamctl.reports.table import Table
 from streamctl.text import id_list
 from streamkeep.serializers.registry.admin import LATEST, RegistryAdmin, Version
@@ -89,6 +90,13 @@ class Deletion:
             self._registry.delete(self._subject, self._version)
         if self.permanent:
             self._registry.delete(self._subject, self._version, permanent=True)
+
+
+def subject_facts(registry: RegistryAdmin, subject: str) -> Facts:
+    """Version numbers start again after a permanent deletion, so the newest schema's id is a fact too."""
+    live, every = registry.version_numbers(subject), registry.version_numbers(subject, deleted=True)
+    newest = registry.version(subject, max(every), deleted=max(every) not in live).id if every else None
+    return {f"subject '{subject}'": (live, every, newest)}
 
 
 def unset_level(registry: RegistryAdmin, subject: str | None) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from streamkeep import blocking, testing
 from tests.integration.console.test_health import streamctl, words
-from tests.support.console import Visitor, running_console
+from tests.support.console import Visitor, running_console, shown_in
 
 pytestmark = pytest.mark.process
 
@@ -119,7 +119,9 @@ def test_the_console_changes_nothing_until_the_loss_is_confirmed(cluster, tab, f
     before, path = state(cluster, topic), f"/topics/{topic}/{tab}"
     with running_console(cluster.bootstrap) as running:
         visitor = Visitor.by_link(running.console.link.url)
-        assert "Confirm the change" in words(visitor.post(f"{path}/plan", **fields))
+        plan = visitor.post(f"{path}/plan", **fields)
+        assert "Confirm the change" in words(plan)
+        fields = fields | shown_in(plan)
         assert "Nothing was changed" in words(visitor.post(path, **fields))
         assert state(cluster, topic) == before
         visitor.post(path, confirmed="yes", **fields)

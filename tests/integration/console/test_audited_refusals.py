@@ -7,7 +7,7 @@ from html import unescape
 import pytest
 
 from streamkeep import Acl, blocking, testing
-from tests.support.console import Visitor, running_console, wait_until
+from tests.support.console import Visitor, running_console, shown_in, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -40,11 +40,11 @@ def test_denied_and_hidden_targets_are_refusals_and_a_missing_one_is_not(tmp_pat
             ann, root = Visitor(ORIGIN, running.console.port), Visitor(ORIGIN, running.console.port)
             ann.enter(ann.post("/login", user="ann", password="password"))
             root.enter(root.post("/login", user="admin", password="password"))
-            preview = re.findall(r'name="(plan|id)" value="([^"]*)"', ann.get("/topics/shop/empty").text)
+            preview = re.findall(r'name="(plan|shown)" value="([^"]*)"', ann.get("/topics/shop/empty").text)
             refused = {
                 "/topics/shop/empty": {"confirm": "shop", **{name: unescape(it) for name, it in preview}},
                 "/topics/shop/produce": {"value": "tea"},
-                "/topics/shop/delete": {"confirm": "shop"},
+                "/topics/shop/delete": {"confirm": "shop", **shown_in(ann.get("/topics/shop/losses"))},
                 "/topics/secret/empty": {"confirm": "secret"},
                 "/topics/secret/delete": {"confirm": "secret"},
                 "/topics/secret/produce": {"value": "tea"},

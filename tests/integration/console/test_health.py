@@ -16,7 +16,7 @@ from streamctl.main import cli
 from streamctl.reports import group_health, health_kinds, workloads
 from streamkeep import blocking, testing
 from streamkeep.errors import UnavailableError
-from tests.support.console import Visitor, fill_queue, running_console, wait_until
+from tests.support.console import Visitor, fill_queue, running_console, shown_in, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -160,10 +160,10 @@ def test_a_reset_leaves_as_many_records_to_read_as_its_preview_says(cluster, for
         admin.alter_group_offsets("g", {("t", 0): 10}).values_or_raise()
     with running_console(cluster.bootstrap) as running:
         visitor = Visitor.by_link(running.console.link.url)
-        preview = visitor.post("/group/plan", name="g", **form).text
-        plan = html.unescape(re.search(r'name="plan" value="(.*?)"', preview)[1])
-        assert visitor.post("/group/reset", name="g", plan=plan).status == 303
-    assert f"will have {left} records to read" in preview
+        preview = visitor.post("/group/plan", name="g", **form)
+        plan = html.unescape(re.search(r'name="plan" value="(.*?)"', preview.text)[1])
+        assert visitor.post("/group/reset", name="g", plan=plan, **shown_in(preview)).status == 303
+    assert f"will have {left} records to read" in preview.text
     assert json.loads(streamctl(cluster, "group", "describe", "g", "-o", "json").stdout)["lag"] == left
 
 

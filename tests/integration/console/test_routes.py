@@ -17,7 +17,7 @@ from streamkeep import Password, Tls, blocking, testing
 from streamkeep_services.web.logins import MAX_ATTEMPTS_PER_USER
 from tests.support.cli.command_tree import parse
 from tests.support.cli.program import Streamctl
-from tests.support.console import Visitor, running_console, wait_until
+from tests.support.console import Visitor, running_console, shown_in, wait_until
 from tests.support.documents import blocks
 
 pytestmark = pytest.mark.process
@@ -66,7 +66,7 @@ CASES = {
     ),
     "POST /topics/{topic}/tombstone": Case("", RECORD),  # It has no key; see test_browser_records.py.
     "GET /topics/{topic}/empty": Case(DESCRIBERS),
-    "POST /topics/{topic}/empty": Case("", form={"confirm": "shop", "plan": "[]", "id": "of another topic"}),
+    "POST /topics/{topic}/empty": Case("", form={"confirm": "shop", "plan": "[]"}),
     "POST /topics/{topic}/settings/plan": Case(OPERATORS, "setting=retention_ms&value=1d"),
     "POST /topics/{topic}/settings": Case(OPERATORS, "setting=retention_ms&value=1d", topic="shop-ROLE"),
     "POST /topics/{topic}/partitions/plan": Case(OPERATORS, "partitions=64"),
@@ -84,7 +84,7 @@ CASES = {
     "POST /group/plan": Case(READERS, "name=shop-ROLE&position=end"),
     "POST /group/reset": Case(
         READERS,
-        "name=shop-ROLE",
+        "name=shop-ROLE&position=end",
         {"plan": json.dumps([{"topic_partition": ["shop", 0], "before": 0, "after": 1, "end": 1}])},
     ),
     "POST /group/delete": Case(OPERATORS, "name=shop-ROLE", {"confirm": "shop-ROLE"}),
@@ -118,14 +118,30 @@ CASES = {
     "POST /access/remove": Case(OPERATORS, RULE),
     "POST /logout": Case(EVERYONE),
 }
+PREVIEWS = {
+    "POST /topics/{topic}/resend": "GET /topics/{topic}/record",
+    "POST /topics/{topic}/edit": "GET /topics/{topic}/edit",
+    "POST /topics/{topic}/settings": "POST /topics/{topic}/settings/plan",
+    "POST /topics/{topic}/partitions": "POST /topics/{topic}/partitions/plan",
+    "POST /topics/{topic}/delete": "GET /topics/{topic}/losses",
+    "POST /group/reset": "POST /group/plan",
+    "POST /group/delete": "GET /group/losses",
+    "POST /queue/redrive": "GET /queue",
+    "POST /queue/discard": "GET /queue",
+}
 POSTS = [route for route in CASES if route.startswith("POST")]
 
 
-def send(visitor, route, role="admin", *, form=None, headers=None):
-    case, (method, path) = CASES[route], route.split()
+def send(visitor, route, role="admin", *, form=None, headers=None, case=None):
+    case, (method, path) = case or CASES[route], route.split()
     url = f"{path.format(topic=case.topic)}?{case.query}".replace("ROLE", role)
     fields = {name: value.replace("ROLE", role) for name, value in case.form.items()}
     return visitor.request(method, url, fields | (form or {}), headers)
+
+
+def preview_and_send(visitor, route, role):
+    shown = shown_in(send(visitor, PREVIEWS[route], role, case=CASES[route])) if route in PREVIEWS else {}
+    return send(visitor, route, role, form=shown)
 
 
 def has_succeeded(reply):
@@ -185,7 +201,7 @@ def test_every_route_has_a_case():
 @pytest.mark.parametrize("role", ROLES)
 def test_a_role_can_use_exactly_the_routes_that_the_cluster_allows_it(running, role):
     visitor = log_in(running, role)
-    replies = {route: send(visitor, route, role) for route in CASES}
+    replies = {route: preview_and_send(visitor, route, role) for route in CASES}
     wrong = {
         route: (reply.status, reply.text[-700:])
         for route, reply in replies.items()
@@ -330,6 +346,7 @@ def test_only_an_allowed_user_aborts_a_transaction_and_only_the_one_shown(cluste
         ("/topics", {"name": "t", "partitions": "9" * 18}, ""),
         ("/topics", {"name": "t", "settings": "retention_ms"}, "NAME=VALUE"),
         ("/topics/shop/delete", {"confirm": "shoe"}, "Nothing was deleted"),
+        ("/topics/shop/delete", {"confirm": "shop", "shown": "é"}, "has not been previewed"),
         ("/topics/shop/produce", {"tombstone": "on"}, "needs a key"),
         ("/topics/shop/produce", {"partition": "7"}, "partition"),
         ("/topics/shop/resend?partition=0&offset=999", {"destination": "shop"}, "no record at offset 999"),
@@ -341,7 +358,10 @@ def test_only_an_allowed_user_aborts_a_transaction_and_only_the_one_shown(cluste
     ],
 )
 def test_bad_input_gets_a_message(running, url, form, message):
-    reply = log_in(running, "admin").request("POST", url, form, {"HX-Request": "true"})
+    admin = log_in(running, "admin")
+    reply = admin.request(
+        "POST", url, shown_in(admin.get("/topics/shop/losses")) | form, {"HX-Request": "true"}
+    )
     assert not has_succeeded(reply)
     assert message in reply.text
 

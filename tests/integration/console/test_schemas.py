@@ -9,7 +9,7 @@ import pytest
 from streamkeep import Acl, blocking, testing
 from streamkeep.serializers.registry.admin import RegistryAdmin
 from streamkeep.serializers.registry.client import Reference, Schema
-from tests.support.console import Visitor, running_console
+from tests.support.console import Visitor, running_console, shown_in
 from tests.support.schema_registry import MockRegistry
 
 pytestmark = pytest.mark.process
@@ -104,6 +104,7 @@ def test_a_user_changes_only_the_subjects_that_the_acls_allow(cluster, log_in):
     assert "would accept" in visitor.post("/schemas/check", **form).text
     for path in ("/schemas/check", "/schemas/register"):
         assert "cannot read the data" in visitor.post(path, **form | {"schema": '"string"'}).text
+    form |= shown_in(visitor.get("/schema?subject=own"))
     assert visitor.post("/schema/delete", **form | {"confirm": ""}).status == 400
     assert visitor.post("/schema/delete", **form).status == 303
     assert "own" not in registry.subjects(deleted=True)

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient
 from streamkeep import blocking, testing
 from streamkeep_common.bucket_urls import folder_of
 from tests.support.cli.program import Streamctl
-from tests.support.console import Visitor, running_console
+from tests.support.console import Visitor, running_console, shown_in
 
 pytestmark = pytest.mark.process
 
@@ -41,7 +41,7 @@ def test_the_console_uploads_the_records(cluster):
     with running_console(cluster.bootstrap) as running:
         visitor = Visitor.by_link(running.console.link.url)
         assert visitor.get("/topics/shown/losses").status == 200
-        visitor.post("/topics/shown/delete", confirm="shown")
+        visitor.post("/topics/shown/delete", confirm="shown", **shown_in(visitor.get("/topics/shown/losses")))
         assert is_uploaded() and visitor.get("/topics/shown/losses").status == 404
 
 

@@ -289,12 +289,16 @@ def _confirm_and_remove(
 ) -> None:
     """Remove the rules that were `found`. What that does depends on all rules of the cluster (`among`)."""
     from streamctl.commands.acl.consequences import consequences
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import access_facts
 
     for warning in ask(invocation, lambda cluster: consequences(cluster, among, found)):
         note(f"warning: {warning}")
     if not dry_run:
-        confirm_change(invocation, f"Remove {counted(len(found), 'rule')} of {principal}?", yes=yes)
+        shows = asking(invocation, access_facts)
+        confirm_change(
+            invocation, f"Remove {counted(len(found), 'rule')} of {principal}?", yes=yes, shows=shows
+        )
     ask(invocation, lambda cluster: _remove_all(cluster.admin, found, dry_run=dry_run))
     _show(invocation, found)
     note(f"{'Would remove' if dry_run else 'Removed'} {counted(len(found), 'rule')}.")

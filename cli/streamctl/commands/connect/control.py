@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 from streamctl.cluster import Cluster
@@ -17,6 +18,7 @@ from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
 from streamctl.invocation import STALL_TIMEOUT_S, Invocation
+from streamctl.previews import Facts
 from streamctl.reports.connectors import find_connector
 from streamctl.ui.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
@@ -102,7 +104,12 @@ def recopy(invocation: Invocation, name: str, table: str, *, deletes_uncertain: 
 
     topic = with_control(invocation, lambda log: topic_of_table(log, find_connector(log, name), table))
     if deletes_uncertain:
-        confirm_change(invocation, f"Delete rows of {table} that may be of removed partitions?", yes=yes)
+        confirm_change(
+            invocation,
+            f"Delete rows of {table} that may be of removed partitions?",
+            yes=yes,
+            shows=partial(_facts, invocation, name),
+        )
     with_control(invocation, work)
 
 
@@ -156,8 +163,15 @@ def remove(
     question = (
         f"Delete {name} and its offsets?" if is_deletion else f"Reset {name} to start from the beginning?"
     )
-    confirm_change(invocation, question, yes=yes)
+    confirm_change(invocation, question, yes=yes, shows=partial(_facts, invocation, name))
     with_control(invocation, work)
+
+
+def _facts(invocation: Invocation, name: str) -> Facts:
+    async def read(log: ControlLog) -> Facts:
+        return {f"connector '{name}'": find_connector(log, name).id}
+
+    return with_control(invocation, read)
 
 
 async def _until_halted(log: ControlLog, entry: Entry) -> None:

@@ -70,7 +70,8 @@ def grow(
     streamctl cluster grow 2@b:7101 3@c:7101 --rate 20MiB --except 'scratch-*'
     streamctl cluster grow       if the coordinators have joined, as with Helm
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import replica_facts
 
     named = dict(parse_members(members)) if members else {}
     pace = Pace(FEW_AT_ONCE, DEFAULT_RATE_BYTES if rate_bytes is None else rate_bytes, rate_bytes is not None)
@@ -82,7 +83,8 @@ def grow(
             emit(invocation, _fields(growth, growth.proposal.moves, None))
         return
     if growth.joining or growth.proposal.moves:
-        require_confirmation(invocation, "Carry out this plan?", yes=yes)
+        shows = asking(invocation, replica_facts, [each.key for each in growth.proposal.moves])
+        require_confirmation(invocation, "Carry out this plan?", yes=yes, shows=shows)
     moves, verdict = ask(invocation, lambda cluster: _run(invocation, cluster, growth, pace))
     if invocation.is_data:
         emit(invocation, _fields(growth, moves, verdict))

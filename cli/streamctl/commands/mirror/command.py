@@ -20,6 +20,7 @@ from streamctl.invocation import (
     pass_invocation,
     yes_option,
 )
+from streamctl.previews import Facts
 from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
@@ -186,11 +187,13 @@ def skip(invocation: Invocation, /, *, name: str, topic: str, partition: int, of
 
     The mirror never gets that record. The link's status counts it, and a switchover warns of it.
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import topic_facts
 
     check_name(name)
     record = f"the record at offset {offset} of {topic}-{partition}"
-    confirm_change(invocation, f"Leave {record} out of the mirror for good?", yes=yes)
+    shows = asking(invocation, topic_facts, [topic])
+    confirm_change(invocation, f"Leave {record} out of the mirror for good?", yes=yes, shows=shows)
     ask(invocation, lambda cluster: cluster.admin.skip_mirror_record(name, topic, partition, offset))
     if invocation.is_data:
         emit(invocation, {"name": name, "topic": topic, "partition": partition, "offset": offset})
@@ -212,6 +215,7 @@ def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run
     and so do topics that have been promoted (made writable). The source is not changed.
     """
     from streamctl.connection import ask
+    from streamctl.reports.facts import topic_facts
 
     def call(*, validate_only: bool) -> list[str]:
         return ask(
@@ -221,11 +225,15 @@ def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run
             ),
         )
 
+    def facts() -> Facts:
+        doomed = call(validate_only=True)
+        return ask(invocation, lambda cluster: topic_facts(cluster, doomed))
+
     check_name(name)
     topics = call(validate_only=True)
     what = f"link {name}" + (f" and {counted(len(topics), 'mirror topic')}" if topics else "")
     if not dry_run:
-        confirm_change(invocation, f"Delete {what}?", yes=yes)
+        confirm_change(invocation, f"Delete {what}?", yes=yes, shows=facts)
         topics = call(validate_only=False)
     if invocation.is_data:
         emit(invocation, {"name": name, "deleted_topics": topics})

@@ -21,6 +21,7 @@ from streamctl.invocation import (
     pass_invocation,
     yes_option,
 )
+from streamctl.previews import Facts
 from streamctl.reports.table import Cell, Table
 from streamctl.selection.partitions import parse_partition
 from streamctl.text import counted
@@ -118,18 +119,25 @@ def elect(
     if a partition's in-sync replicas will never come back.
     """
     from streamctl.connection import ask
+    from streamctl.reports.facts import replica_facts
 
     if unclean and not names:
         raise click.UsageError("--unclean may lose records, so you must name the partitions")
     if unclean and not yes and not dry_run and not sys.stdin.isatty():
         raise click.UsageError("--unclean may lose records; pass --yes to confirm")
+
+    async def chosen(cluster: Cluster) -> list[tuple[str, int]]:
+        return [each for name in names for each in await _partitions_named(cluster, name)]
+
+    async def facts(cluster: Cluster) -> Facts:
+        return await replica_facts(cluster, await chosen(cluster))
+
     if unclean and not dry_run:
-        confirm_change(
-            invocation, f"Elect leaders for {', '.join(names)} that may lack acknowledged records?", yes=yes
-        )
+        question = f"Elect leaders for {', '.join(names)} that may lack acknowledged records?"
+        confirm_change(invocation, question, yes=yes, shows=lambda: ask(invocation, facts))
 
     async def work(cluster: Cluster) -> list[ElectionOutcome]:
-        wanted = [each for name in names for each in await _partitions_named(cluster, name)]
+        wanted = await chosen(cluster)
         return await cluster.admin.elect_leaders(wanted, unclean=unclean, validate_only=dry_run)
 
     _show_elections(invocation, ask(invocation, work), is_dry=dry_run)

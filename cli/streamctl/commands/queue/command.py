@@ -10,7 +10,7 @@ import click
 
 from streamctl.completion import queues as complete_queue
 from streamctl.completion import topics as complete_topic
-from streamctl.contexts.danger import confirm_change
+from streamctl.contexts.danger import confirm_change, is_asked
 from streamctl.escaping import escape_text
 from streamctl.invocation import (
     Invocation,
@@ -296,12 +296,16 @@ def resume(invocation: Invocation, /, *, name: str) -> None:
 @pass_invocation
 def delete(invocation: Invocation, /, *, name: str, yes: bool) -> None:
     """Delete a queue that has no workers. Its topics stay. Asks for confirmation on a terminal."""
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
     from streamctl.reports.affected_jobs import group_deletion_warnings
+    from streamctl.reports.facts import group_facts
 
     for warning in ask(invocation, lambda cluster: group_deletion_warnings(cluster, [name])):
         note(warning)
-    confirm_change(invocation, f"Delete queue {name}, and forget which of its jobs are done?", yes=yes)
+    shows = asking(invocation, group_facts, [name])
+    confirm_change(
+        invocation, f"Delete queue {name}, and forget which of its jobs are done?", yes=yes, shows=shows
+    )
     ask(invocation, lambda cluster: cluster.admin.delete_queue(name))
     _report(invocation, name, f"deleted queue {name}")
 
@@ -356,11 +360,15 @@ def redrive(invocation: Invocation, /, *, name: str, until: int | None) -> None:
 @pass_invocation
 def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: bool) -> None:
     """Skip the dead letters, so that no redrive delivers them. They stay in the dead-letter topic."""
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
     from streamctl.reports.affected_jobs import letters_to_discard
+    from streamctl.reports.facts import letters_end, queue_facts
 
+    if until is None and is_asked(yes=yes):  # Letters that arrive while the prompt waits must stay.
+        until = ask(invocation, lambda cluster: letters_end(cluster, name))
     letters = ask(invocation, lambda cluster: letters_to_discard(cluster, name, until))
-    confirm_change(invocation, f"Discard {letters} of queue {name}?", yes=yes)
+    shows = asking(invocation, queue_facts, name, until)
+    confirm_change(invocation, f"Discard {letters} of queue {name}?", yes=yes, shows=shows)
     count = ask(invocation, lambda cluster: cluster.admin.discard_dead_letters(name, until=until))
     _report(invocation, name, f"discarded {counted(count, 'dead letter')}", dead_letters=count)
 

@@ -111,12 +111,16 @@ def remove(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) 
     from streamctl.commands.quorum.membership import describe_removal, remove_member
     from streamctl.connection import ask
 
-    found = ask(invocation, lambda cluster: cluster.quorum())
-    consequence = describe_removal(found, number)
+    def describe() -> str:
+        return describe_removal(ask(invocation, lambda cluster: cluster.quorum()), number)
+
+    consequence = describe()
     if dry_run:
         note(f"Would remove {consequence}.")
     else:
-        confirm_change(invocation, f"Remove {consequence}?", yes=yes)
+        confirm_change(
+            invocation, f"Remove {consequence}?", yes=yes, shows=lambda: {"the quorum": describe()}
+        )
         ask(invocation, lambda cluster: remove_member(cluster, number))
         note(f"Removed {consequence}.")
     if invocation.is_data:

@@ -55,7 +55,8 @@ def rebalance(
     streamctl cluster rebalance --cancel
     """
     from streamctl.commands.rebalance.proposal import propose_rebalance
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import replica_facts
 
     if cancel:
         _cancel(invocation, yes=yes, dry_run=dry_run)
@@ -68,7 +69,8 @@ def rebalance(
     if dry_run or not (proposal.moves or proposal.begun):
         return
     if proposal.moves:
-        require_confirmation(invocation, "Carry out this plan?", yes=yes)
+        shows = asking(invocation, replica_facts, [each.key for each in proposal.moves])
+        require_confirmation(invocation, "Carry out this plan?", yes=yes, shows=shows)
     ask(invocation, lambda cluster: _run(invocation, cluster, proposal, pace))
     note("The rebalance is complete.")
 
@@ -104,15 +106,21 @@ async def _run(invocation: Invocation, cluster: Cluster, proposal: Proposal, pac
 
 def _cancel(invocation: Invocation, *, yes: bool, dry_run: bool) -> None:
     from streamctl.commands.partition.planned import PlannedMove, check_plan, plan_table
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import topic_facts
     from streamkeep_proto.v1.errors_pb2 import NO_REASSIGNMENT_IN_PROGRESS
 
     moving = ask(invocation, lambda cluster: cluster.admin.list_reassignments())
+    shown = {each.topic_partition for each in moving}
     if moving and not dry_run:
-        require_confirmation(invocation, f"Revert the moves of {counted(len(moving), 'partition')}?", yes=yes)
+        shows = asking(invocation, topic_facts, {topic for topic, _ in shown})
+        require_confirmation(
+            invocation, f"Revert the moves of {counted(len(moving), 'partition')}?", yes=yes, shows=shows
+        )
 
     async def cancel(cluster: Cluster) -> list[PlannedMove]:
-        named = [each.topic_partition for each in await cluster.admin.list_reassignments()]
+        still_moving = await cluster.admin.list_reassignments()
+        named = [each.topic_partition for each in still_moving if each.topic_partition in shown]
         outcomes = await cluster.admin.cancel_reassignments(named, validate_only=dry_run) if named else ()
         return [PlannedMove(each, 0) for each in outcomes if each.error.code != NO_REASSIGNMENT_IN_PROGRESS]
 

@@ -107,8 +107,9 @@ def delete(
     been deleted. The reported counts are numbers of offsets, so a partition that is compacted or has
     transactions may lose fewer records. The unfinished jobs that queues would lose are counted first.
     """
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
     from streamctl.reports.affected_jobs import record_deletion_warnings
+    from streamctl.reports.facts import topic_facts
     from streamctl.reports.record_deletions import (
         apply_deletions,
         deletions_summary,
@@ -123,7 +124,8 @@ def delete(
         note(warning)
     done: list[Deletion] = planned
     if not dry_run and any(each.records for each in planned):
-        confirm_change(invocation, f"Delete {deletions_summary(planned)}?", yes=yes)
+        shows = asking(invocation, topic_facts, {each.topic for each in ends})
+        confirm_change(invocation, f"Delete {deletions_summary(planned)}?", yes=yes, shows=shows)
         done = ask(invocation, lambda cluster: apply_deletions(cluster, planned))
     emit(invocation, [each.fields() for each in done], deletions_table(done))
     note(f"{'Would delete' if dry_run else 'Deleted'} {deletions_summary(done)}.")

@@ -11,7 +11,7 @@ from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamctl.escaping import escape_line
 from streamctl.invocation import Invocation
-from streamctl.reports.schemas import Deletion, find_live_version, refusals, unset_level
+from streamctl.reports.schemas import Deletion, find_live_version, refusals, subject_facts, unset_level
 from streamctl.reports.table import Table
 from streamctl.text import counted, id_list
 from streamctl.ui.output import emit, note
@@ -121,7 +121,12 @@ def delete(
     if not dry_run:
         question = f"Delete {what}" + (f" with {counted(len(doomed), 'version')}" if version is None else "")
         warning = " permanently? Records with these schemas may never be decoded again."
-        confirm_change(invocation, question + (warning if permanent else "?"), yes=yes)
+        confirm_change(
+            invocation,
+            question + (warning if permanent else "?"),
+            yes=yes,
+            shows=lambda: subject_facts(registry, subject),
+        )
         deletion.make()
     row = (subject, id_list(doomed), "permanent" if permanent else "soft")
     data = {"subject": subject, "versions": doomed, "permanent": permanent}

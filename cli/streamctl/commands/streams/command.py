@@ -295,7 +295,8 @@ def reset(
         raise click.UsageError("--drop-open-windows needs --to-datetime")
     name = app_name(target)
     from streamctl.commands.streams.resetting import check_inputs, check_outputs, check_steps, check_time
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import group_facts
     from streamkeep.streams.runtime.registry import Registry
     from streamkeep.streams.topology.changes import time_text
 
@@ -321,7 +322,8 @@ def reset(
     topics = ask(invocation, lambda cluster: work(cluster, validate_only=True))
     what = counted(len(topics), "internal topic") + ("" if steps else " and the offsets")
     if not dry_run:
-        confirm_change(invocation, f"Delete {what} of {name}?", yes=yes)
+        shows = asking(invocation, group_facts, [name], topics)
+        confirm_change(invocation, f"Delete {what} of {name}?", yes=yes, shows=shows)
         topics = ask(invocation, lambda cluster: work(cluster, validate_only=False))
     emit(invocation, topics, Table(("TOPIC",), [(topic,) for topic in topics]))
     note(f"{'Would delete' if dry_run else 'Deleted'} {what} of {name}.")

@@ -141,11 +141,13 @@ def apply(invocation: Invocation, /, *, file: Path, yes: bool, dry_run: bool) ->
     """
     from streamctl.commands.topic.applying import apply_topics, plan_topics
     from streamctl.commands.topic.topics_file import read_topics
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import configuration_facts
 
     topics = read_topics(file)
     applied, losses = ask(invocation, lambda cluster: plan_topics(cluster, topics))
-    confirm_losses(invocation, losses, f"Apply {file.name}?", yes=yes or dry_run)
+    shows = asking(invocation, configuration_facts, [each.name for each in applied])
+    confirm_losses(invocation, losses, f"Apply {file.name}?", yes=yes or dry_run, shows=shows)
     if not dry_run:
         applied = ask(invocation, lambda cluster: apply_topics(cluster, topics))
     changed = [each for each in applied if each.action != "unchanged"]
@@ -318,10 +320,12 @@ def _check_usage(changes: TopicChanges, *, wait: bool) -> None:
 def _change(invocation: Invocation, name: str, changes: TopicChanges, *, yes: bool, dry_run: bool) -> Changed:
     """Change a topic, after asking if that would delete or strand stored records."""
     from streamctl.commands.topic.changes import change_topic, check_change
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
+    from streamctl.reports.facts import configuration_facts
 
     losses = ask(invocation, lambda cluster: check_change(cluster, name, changes))
-    confirm_losses(invocation, losses, f"Change topic '{name}'?", yes=yes or dry_run)
+    shows = asking(invocation, configuration_facts, [name])
+    confirm_losses(invocation, losses, f"Change topic '{name}'?", yes=yes or dry_run, shows=shows)
     return ask(invocation, lambda cluster: change_topic(cluster, name, changes, validate_only=dry_run))
 
 
@@ -402,8 +406,9 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     A topic with tier=on first uploads what the bucket lacks, so that `backup restore` can bring it all back.
     """
     from streamctl.commands.topic.changes import check_deleted, deletion_question, deletion_table
-    from streamctl.connection import ask
+    from streamctl.connection import ask, asking
     from streamctl.reports.affected_jobs import topic_deletion_warnings
+    from streamctl.reports.facts import topic_facts
     from streamctl.selection.topic_names import listed
 
     topics = ask(invocation, lambda cluster: listed(cluster, names, to_change=True))
@@ -413,7 +418,8 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
         note(warning)
     chosen = [topic.name for topic in topics]
     if not dry_run:
-        confirm_change(invocation, deletion_question(topics), yes=yes)
+        shows = asking(invocation, topic_facts, chosen)
+        confirm_change(invocation, deletion_question(topics), yes=yes, shows=shows)
     outcomes = ask(invocation, lambda cluster: cluster.admin.delete_topics(chosen, validate_only=dry_run))
     deleted = [outcome for outcome in outcomes if not outcome.HasField("error")]
     if dry_run or invocation.is_data:

@@ -70,7 +70,7 @@ async def check(visit: Visit) -> Response:
     return HTMLResponse(visit.render("parts/decision.html", answer=answer))
 
 
-@section.action("/access/add")
+@section.action("/access/add", shows=None)
 async def add(visit: Visit) -> Done:
     acl = _acl(visit)
     response = await alter_acls(visit.cluster.client, AlterAclsRequest(add=acl_records([acl])))
@@ -79,7 +79,7 @@ async def add(visit: Visit) -> Done:
     return Done(f"{'Added the rule' if is_new else 'This rule already existed'}: {acl}.", section.path)
 
 
-@section.action("/access/remove")
+@section.action("/access/remove", shows=None)
 async def remove(visit: Visit) -> Done:
     acl = _acl(visit)
     others = set(await visit.cluster.admin.list_acls()) - {acl} if acl.deny else set()

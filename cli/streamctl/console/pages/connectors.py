@@ -79,7 +79,7 @@ async def connector(visit: Visit) -> Values:
     }
 
 
-@section.action("/connector")
+@section.action("/connector", shows=None)
 async def control(visit: Visit) -> Done:
     name, verb = visit.required("name"), visit.required("verb")
     if verb not in _OUTCOMES:

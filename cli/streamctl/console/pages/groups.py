@@ -11,13 +11,16 @@ from starlette.responses import HTMLResponse, Response
 from streamctl.console.charts import history_chart
 from streamctl.console.history import LAG
 from streamctl.console.listing import PAGE_ROWS, Grid, Shown, group_url, listing, topic_url
+from streamctl.console.previews import shown_field
 from streamctl.console.rendering import plural
 from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, progress_sentence, queues_grid
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.previews import Facts
 from streamctl.reports.affected_jobs import group_deletion_warnings
+from streamctl.reports.facts import group_facts
 from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import (
     Reset,
@@ -103,6 +106,7 @@ async def plan(visit: Visit) -> Response:
     name, target = visit.required("name"), _target(visit)
     view = await describe_group(visit.cluster, name)
     planned = await plan_resets(visit.cluster, name, _names(visit, view), target)
+    shown = shown_field(await _facts_of(visit, planned))
     changed = {each.topic_partition for each in planned}
     others = [each for each in view.partitions if (each.topic, each.partition) not in changed]
     values = {
@@ -110,6 +114,7 @@ async def plan(visit: Visit) -> Response:
         "resets": listing(resets_table(planned[:PAGE_ROWS]), "", {}),
         "warning": jobs_warning(planned) or await application_warning(visit.cluster, name),
         "unlisted": max(0, len(planned) - PAGE_ROWS),
+        "shown": shown,
         "plan": msgspec.json.encode(planned).decode(),
         "lag": sum(each.end - each.after for each in planned) + sum(each.lag or 0 for each in others),
         "other_lag": sum(each.lag or 0 for each in others),
@@ -145,13 +150,21 @@ def _names(visit: Visit, view: GroupView) -> list[str]:
     return [f"{topics[0]}:{partition}"]
 
 
-@section.action("/group/reset")
-async def reset(visit: Visit) -> Done:
-    name = visit.required("name")
+def _planned(visit: Visit) -> list[Reset]:
     try:
-        planned = msgspec.json.decode(visit.required("plan"), type=list[Reset])
+        return msgspec.json.decode(visit.required("plan"), type=list[Reset])
     except msgspec.DecodeError:
         raise CommandError("the plan is malformed; preview the reset again", ExitCode.USAGE) from None
+
+
+async def _facts_of(visit: Visit, planned: list[Reset]) -> Facts:
+    topics = {each.topic_partition.topic for each in planned}
+    return await group_facts(visit.cluster, [visit.required("name")], topics)
+
+
+@section.action("/group/reset", shows=lambda visit: _facts_of(visit, _planned(visit)))
+async def reset(visit: Visit) -> Done:
+    name, planned = visit.required("name"), _planned(visit)
     await apply_resets(visit.cluster, name, planned)
     return Done(f"Reset the offsets of {plural(len(planned), 'partition')}.", group_url(name))
 
@@ -159,11 +172,12 @@ async def reset(visit: Visit) -> Done:
 @section.route("GET", "/group/losses")
 async def losses(visit: Visit) -> Response:
     """Count the jobs that deleting the group would drop."""
+    shown = shown_field(await _facts_of(visit, []))
     warnings = await group_deletion_warnings(visit.cluster, [visit.required("name")])
-    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings, shown=shown))
 
 
-@section.action("/group/delete")
+@section.action("/group/delete", shows=lambda visit: _facts_of(visit, []))
 async def delete(visit: Visit) -> Done:
     name = visit.required("name")
     visit.confirm(name)

@@ -10,6 +10,7 @@ from starlette.responses import HTMLResponse, Response
 from streamctl.console.charts import Chart, history_chart
 from streamctl.console.codecs import AUTO
 from streamctl.console.listing import Grid, Shown, rate_text, url
+from streamctl.console.previews import shown_field
 from streamctl.console.queue_series import OUTCOMES, STATES, series_key
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.text import formats_of, formatted, preview, whole_text
@@ -17,8 +18,10 @@ from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
 from streamctl.console.visit import Visit
+from streamctl.previews import Facts
 from streamctl.reports import queues as reports
 from streamctl.reports.affected_jobs import letters_to_discard
+from streamctl.reports.facts import letter_facts
 from streamctl.reports.schedules import readable_schedules, schedules_table, visible_topics
 from streamctl.reports.table import Table
 from streamctl.text import counted
@@ -71,6 +74,7 @@ async def queue(visit: Visit) -> Values:
         "letters": visit.listing(_linked(visit, letters[:MAX_LETTERS]), "letters"),
         "later_letters": visit.here(start=letters[-1].offset) if len(letters) > MAX_LETTERS else "",
         "letter": letter,
+        "shown": shown_field(await letter_facts(visit.cluster, view.info)),
     }
 
 
@@ -155,21 +159,25 @@ async def _letter_values(visit: Visit, record: Record) -> Values:
     }
 
 
-@section.action("/queue/pause")
+@section.action("/queue/pause", shows=None)
 async def pause(visit: Visit) -> Done:
     name = visit.required("name")
     await visit.cluster.admin.pause_queue(name)
     return Done(f"Paused queue {name}.", url("/queue", name=name))
 
 
-@section.action("/queue/resume")
+@section.action("/queue/resume", shows=None)
 async def resume(visit: Visit) -> Done:
     name = visit.required("name")
     await visit.cluster.admin.resume_queue(name)
     return Done(f"Resumed queue {name}.", url("/queue", name=name))
 
 
-@section.action("/queue/redrive")
+async def _letter_facts(visit: Visit) -> Facts:
+    return await letter_facts(visit.cluster, await visit.cluster.admin.describe_queue(visit.required("name")))
+
+
+@section.action("/queue/redrive", shows=_letter_facts)
 async def redrive(visit: Visit) -> Done:
     name = visit.required("name")
     count = await visit.cluster.admin.redrive_queue(name, until=visit.number("until"))
@@ -184,7 +192,7 @@ async def losses(visit: Visit) -> Response:
     return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 
-@section.action("/queue/discard")
+@section.action("/queue/discard", shows=_letter_facts)
 async def discard(visit: Visit) -> Done:
     name = visit.required("name")
     count = await visit.cluster.admin.discard_dead_letters(name, until=visit.required_number("until"))

@@ -10,6 +10,7 @@ from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.codecs import AUTO, parsed
 from streamctl.console.listing import Shown, topic_url, url
+from streamctl.console.previews import shown_field
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.drafts import Draft, draft_of, headers_text, parse_headers
 from streamctl.console.records.encoding import encoded, encoded_like
@@ -22,6 +23,8 @@ from streamctl.console.subjects import may_read_id
 from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import json_writer
 from streamctl.errors import CommandError, DeniedError, ExitCode
+from streamctl.previews import Facts
+from streamctl.reports.facts import identity_of
 from streamctl.selection.partition_offsets import find_offsets, known_offsets
 from streamctl.text import size_text
 from streamkeep import Producer, Record, TopicPartition
@@ -39,10 +42,8 @@ _TIMEOUT_S = 10.0
 
 @section.page("/topics/{topic}/record", "record.html")
 async def record_details(visit: Visit) -> Values:
-    record, decoder = (
-        await _record(visit),
-        Decoder(visit.console.options.registry, visit.cluster.client.clock),
-    )
+    record, facts = await _record_and_facts(visit)
+    decoder = Decoder(visit.console.options.registry, visit.cluster.client.clock)
     (key,) = await decoder.decoded([record.key], "key", format_of(visit, "key"))
     (value,) = await decoder.decoded([record.value], "value", format_of(visit, "value"))
     value, stored = value or b"", record.value or b""
@@ -51,6 +52,7 @@ async def record_details(visit: Visit) -> Values:
     tokens, shown_bytes = formatted(stored if form == "hex" else value, form)
     return {
         "place": {"partition": record.partition, "offset": record.offset},
+        "shown": shown_field(facts),
         "chosen": chosen_formats(visit),
         "timestamp_ms": record.timestamp_ms,
         "key": whole_text(key),
@@ -94,7 +96,7 @@ async def download(visit: Visit) -> Response:
     )
 
 
-@section.action("/topics/{topic}/produce")
+@section.action("/topics/{topic}/produce", shows=None)
 async def produce(visit: Visit) -> Done:
     typed = {part: visit.form.get(part, "") for part in ("key", "value")}
     is_tombstone = bool(visit.form.get("tombstone"))
@@ -120,7 +122,11 @@ async def produce(visit: Visit) -> Done:
     return Done(message, page_url)
 
 
-@section.action("/topics/{topic}/resend")
+async def _record_facts(visit: Visit) -> Facts:
+    return (await _record_and_facts(visit))[1]
+
+
+@section.action("/topics/{topic}/resend", shows=_record_facts)
 async def resend(visit: Visit) -> Done:
     """Produce a copy of a record to the topic that the user chose.
 
@@ -131,7 +137,7 @@ async def resend(visit: Visit) -> Done:
     return await _send(visit, target, record.key, record.value, list(record.headers), partition=partition)
 
 
-@section.action("/topics/{topic}/tombstone")
+@section.action("/topics/{topic}/tombstone", shows=_record_facts)
 async def tombstone(visit: Visit) -> Done:
     """Produce a null value for a record's key, in that record's partition, whichever partitioner chose it."""
     record = await _record(visit)
@@ -142,7 +148,7 @@ async def tombstone(visit: Visit) -> Done:
 
 @section.route("GET", "/topics/{topic}/edit")
 async def editor(visit: Visit) -> Response:
-    record = await _record(visit)
+    record, facts = await _record_and_facts(visit)
     (drafts, notes), headers = await _drafts(visit, record), headers_text(record.headers)
     if sum(len(text.encode()) for text in (headers, *(it.text for it in drafts.values()))) > _MAX_DRAFT_BYTES:
         raise CommandError(
@@ -153,11 +159,17 @@ async def editor(visit: Visit) -> Response:
         for part, each in drafts.items()
         if each.form == AUTO
     }
-    values = {"drafts": drafts, "headers": headers, "schemas": schemas, "notes": notes}
+    values = {
+        "drafts": drafts,
+        "headers": headers,
+        "schemas": schemas,
+        "notes": notes,
+        "shown": shown_field(facts),
+    }
     return HTMLResponse(visit.render("parts/editor.html", partition=record.partition, **values))
 
 
-@section.action("/topics/{topic}/edit")
+@section.action("/topics/{topic}/edit", shows=_record_facts)
 async def resend_edited(visit: Visit) -> Done:
     """Produce an edited copy of a record. A key or value that the user has left alone keeps its bytes."""
     record, target = await _record(visit), visit.required("destination")
@@ -222,6 +234,13 @@ async def _send(
     return Done(
         f"Sent a record to partition {stored.partition}, at offset {stored.offset}.", topic_url(topic)
     )
+
+
+async def _record_and_facts(visit: Visit) -> tuple[Record, Facts]:
+    """After an unclean election, even the same topic can have another record at an offset."""
+    topic, record = await visit.cluster.topic(visit.topic), await _record(visit)
+    content = (record.key, record.value, list(record.headers), record.timestamp_ms)
+    return record, {**identity_of(topic), f"record {record.partition}:{record.offset}": content}
 
 
 async def _record(visit: Visit) -> Record:

@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, TypeVar
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.listing import MISSING, Grid, Shown, listing, url
+from streamctl.console.previews import shown_field
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.subjects import May, require, require_read, subject_access
 from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import registry_admin
 from streamctl.errors import CommandError, DeniedError, ExitCode
+from streamctl.previews import Facts
 from streamctl.schema_terms import LEVELS, parse_reference
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.serializers import SchemaRegistryError
@@ -62,7 +64,7 @@ async def check(visit: Visit) -> Response:
     )
 
 
-@section.action("/schemas/register")
+@section.action("/schemas/register", shows=None)
 async def register(visit: Visit) -> Done:
     def work(registry: RegistryAdmin, may: May) -> Done:
         subject, offered = _offered(visit, may, WRITE)
@@ -77,7 +79,7 @@ async def register(visit: Visit) -> Done:
     return await _asking(visit, work)
 
 
-@section.action("/schemas/level")
+@section.action("/schemas/level", shows=None)
 async def set_level(visit: Visit) -> Done:
     def work(registry: RegistryAdmin, may: May) -> None:
         from streamctl.reports.schemas import unset_level
@@ -98,7 +100,17 @@ async def set_level(visit: Visit) -> Done:
     return Done(message, _url(subject) if subject else section.path)
 
 
-@section.action("/schema/delete")
+async def _subject_facts(visit: Visit) -> Facts:
+    def work(registry: RegistryAdmin, may: May) -> Facts:
+        from streamctl.reports.schemas import subject_facts
+
+        require(visit, may, DELETE, subject := visit.required("subject"))
+        return subject_facts(registry, subject)
+
+    return await _asking(visit, work)
+
+
+@section.action("/schema/delete", shows=_subject_facts)
 async def delete(visit: Visit) -> Done:
     def work(registry: RegistryAdmin, may: May) -> str:
         from streamctl.reports.schemas import Deletion
@@ -187,7 +199,7 @@ def _subjects(visit: Visit, registry: RegistryAdmin, may: May) -> Values:
 
 
 def _schema(visit: Visit, registry: RegistryAdmin, may: May) -> Values:
-    from streamctl.reports.schemas import difference, readable_text
+    from streamctl.reports.schemas import difference, readable_text, subject_facts
 
     subject, number = _wanted(visit, registry, may)
     live, every = registry.version_numbers(subject), registry.version_numbers(subject, deleted=True)
@@ -209,6 +221,7 @@ def _schema(visit: Visit, registry: RegistryAdmin, may: May) -> Values:
     own_level = registry.config(subject).get("compatibility")
     return {
         "shown": shown,
+        "facts": shown_field(subject_facts(registry, subject)),
         "text": readable_text(shown.schema),
         "level": own_level or registry.config().get("compatibility"),
         "own_level": own_level,

@@ -11,13 +11,16 @@ from starlette.responses import HTMLResponse, Response
 from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
 from streamctl.console.listing import PAGE_ROWS, Grid, group_url, links, listing, rate_text, size, topic_url
+from streamctl.console.previews import shown_field
 from streamctl.console.rendering import plural
 from streamctl.console.retention import check_retention, retention_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import groups_grid, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.previews import Facts
 from streamctl.reports.affected_jobs import record_deletion_warnings, topic_deletion_warnings
+from streamctl.reports.facts import configuration_of, identity_of
 from streamctl.reports.record_deletions import (
     Deletion,
     apply_deletions,
@@ -33,7 +36,7 @@ from streamctl.text import setting_text, size_text
 from streamkeep.admin.settings import overrides_in, source_name
 from streamkeep_common.holds import ends_hold
 from streamkeep_common.settings.topic import TOPIC_SETTINGS
-from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings
+from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, TopicInfo
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
 
@@ -80,7 +83,12 @@ async def partitions(visit: Visit) -> Values:
             history_chart(history, span, "Records in per second", rate_text(summary.rate), rate),
             history_chart(history, span, "Disk used", size_text(summary.disk_bytes), disk, unit="bytes"),
         ]
-    return {"summary": summary, "charts": charts, "partitions": visit.listing(partitions_table(described))}
+    return {
+        "summary": summary,
+        "charts": charts,
+        "shown": shown_field(await _identity(visit)),
+        "partitions": visit.listing(partitions_table(described)),
+    }
 
 
 @section.page("/topics/{topic}/groups", "topic_groups.html")
@@ -99,7 +107,8 @@ async def groups(visit: Visit) -> Values:
 
 @section.page("/topics/{topic}/settings", "topic_settings.html")
 async def settings(visit: Visit) -> Values:
-    found = sorted((await visit.cluster.topic(visit.topic)).settings, key=lambda each: each.name)
+    topic = await visit.cluster.topic(visit.topic)
+    found = sorted(topic.settings, key=lambda each: each.name)
 
     def grid(*, defaults: bool) -> Grid:
         rows = [
@@ -112,6 +121,7 @@ async def settings(visit: Visit) -> Values:
     return {
         "summary": (await visit.snapshot()).topics.get(visit.topic),
         "names": {it.name: f"{it.name} (now {setting_text(it.name, it.value) or 'empty'})" for it in found},
+        "shown": shown_field(identity_of(topic)),
         "changed": visit.listing(grid(defaults=False), "changed"),
         "defaults": visit.listing(grid(defaults=True), "defaults"),
     }
@@ -122,7 +132,15 @@ def _description(name: str) -> str:
     return TOPIC_SETTINGS[name].doc.replace("`", "") if name in TOPIC_SETTINGS else ""
 
 
-@section.action("/topics")
+async def _identity(visit: Visit) -> Facts:
+    return identity_of(await visit.cluster.topic(visit.topic))
+
+
+async def _configuration(visit: Visit) -> Facts:
+    return configuration_of(await visit.cluster.topic(visit.topic))
+
+
+@section.action("/topics", shows=None)
 async def create(visit: Visit) -> Done:
     name, counts = visit.required("name"), [visit.number("partitions"), visit.number("replicas")]
     if 0 in counts:
@@ -143,10 +161,10 @@ async def plan_setting(visit: Visit) -> Response:
     warnings = await losses_of_change(visit.cluster, topic, change)
     if topic.deletion_hold.cause and ends_hold(change, overrides_in(topic)):
         warnings.append("This ends the topic's hold on deletion, so its retention applies again.")
-    return _change_form(visit, "alter", "settings", ("setting", "value"), warnings)
+    return _change_form(visit, topic, "alter", "settings", ("setting", "value"), warnings=warnings)
 
 
-@section.action("/topics/{topic}/settings")
+@section.action("/topics/{topic}/settings", shows=_configuration)
 async def alter(visit: Visit) -> Done:
     change = _setting_change(visit)
     await _refuse_unconfirmed_losses(visit, change)
@@ -160,10 +178,10 @@ async def plan_partitions(visit: Visit) -> Response:
     """Like `plan_setting`. The form asks first if the keys of a compacted topic would be stranded."""
     topic, total = await visit.cluster.topic(visit.topic), visit.required_number("partitions")
     warnings = await losses_of_change(visit.cluster, topic, AlterTopicSettings(), partitions=total)
-    return _change_form(visit, "add", "partitions", ("partitions",), warnings)
+    return _change_form(visit, topic, "add", "partitions", ("partitions",), warnings=warnings)
 
 
-@section.action("/topics/{topic}/partitions")
+@section.action("/topics/{topic}/partitions", shows=_configuration)
 async def add_partitions(visit: Visit) -> Done:
     total = visit.required_number("partitions")
     await _refuse_unconfirmed_losses(visit, AlterTopicSettings(), partitions=total)
@@ -180,11 +198,20 @@ def _setting_change(visit: Visit) -> AlterTopicSettings:
     return AlterTopicSettings(name=visit.topic, unset=[name])
 
 
-def _change_form(visit: Visit, dialog: str, tab: str, fields: Sequence[str], warnings: list[str]) -> Response:
+def _change_form(
+    visit: Visit, topic: TopicInfo, dialog: str, tab: str, fields: Sequence[str], *, warnings: list[str]
+) -> Response:
     values = {name: visit.text(name) for name in fields}
-    action = topic_url(visit.topic, tab)
+    action, shown = topic_url(visit.topic, tab), shown_field(configuration_of(topic), visit.text("shown"))
     return HTMLResponse(
-        visit.render("parts/change_plan.html", dialog=dialog, action=action, fields=values, warnings=warnings)
+        visit.render(
+            "parts/change_plan.html",
+            dialog=dialog,
+            action=action,
+            fields=values,
+            warnings=warnings,
+            shown=shown,
+        )
     )
 
 
@@ -211,15 +238,14 @@ async def plan_emptying(visit: Visit) -> Response:
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "warnings": await record_deletion_warnings(visit.cluster, ends),
         "plan": msgspec.json.encode(planned).decode(),
-        "topic_id": topic.topic_id.hex(),
+        "shown": shown_field(identity_of(topic)),
     }
     return HTMLResponse(visit.render("parts/emptying.html", **values))
 
 
-@section.action("/topics/{topic}/empty")
+@section.action("/topics/{topic}/empty", shows=_identity)
 async def empty(visit: Visit) -> Done:
     visit.confirm(visit.topic)
-    topic = await visit.cluster.topic(visit.topic)
     stale = CommandError(
         "nothing was deleted, because this topic has not been previewed; open the dialog again",
         ExitCode.USAGE,
@@ -228,12 +254,10 @@ async def empty(visit: Visit) -> Done:
         planned = msgspec.json.decode(visit.text("plan"), type=list[Deletion])
     except msgspec.DecodeError:
         raise stale from None
-    if visit.text("id") != topic.topic_id.hex() or any(
-        it.topic_partition.topic != topic.name for it in planned
-    ):
+    if any(it.topic_partition.topic != visit.topic for it in planned):
         raise stale
     done = await apply_deletions(visit.cluster, planned)
-    return Done(f"Deleted {deletions_summary(done)}.", topic_url(topic.name))
+    return Done(f"Deleted {deletions_summary(done)}.", topic_url(visit.topic))
 
 
 @section.route("GET", "/topics/{topic}/losses")
@@ -241,10 +265,12 @@ async def losses(visit: Visit) -> Response:
     """Count the jobs that deleting the topic would drop."""
     topic = await visit.cluster.topic(visit.topic)
     warnings = await topic_deletion_warnings(visit.cluster, [topic.name])
-    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
+    return HTMLResponse(
+        visit.render("parts/losses.html", warnings=warnings, shown=shown_field(identity_of(topic)))
+    )
 
 
-@section.action("/topics/{topic}/delete")
+@section.action("/topics/{topic}/delete", shows=_identity)
 async def delete(visit: Visit) -> Done:
     visit.confirm(visit.topic)
     await visit.cluster.admin.delete_topic(visit.topic)

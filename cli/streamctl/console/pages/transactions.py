@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from streamctl.console.listing import Shown, url
+from streamctl.console.previews import shown_field
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
+from streamctl.previews import Facts
 from streamctl.reports.transactions import open_table, state_text, transactions_table
 from streamkeep.admin.transactions import OpenTransaction
 from streamkeep.errors import AuthorizationFailedError
@@ -35,7 +37,7 @@ async def transactions(visit: Visit) -> Values:
     }
 
 
-@section.action("/transactions/abort")
+@section.action("/transactions/abort", shows=None)
 async def abort(visit: Visit) -> Done:
     """Abort the transaction that the user saw on the page. A later one of the same producer is left alone."""
     name, admin = visit.required("id"), visit.cluster.admin
@@ -46,18 +48,27 @@ async def abort(visit: Visit) -> Done:
     return Done(f"Aborted the transaction of {name}.", section.path)
 
 
-@section.action("/transactions/abort-hanging")
+async def _hanging_facts(visit: Visit) -> Facts:
+    return _facts_of(await _hanging(visit))
+
+
+@section.action("/transactions/abort-hanging", shows=_hanging_facts)
 async def abort_hanging(visit: Visit) -> Done:
-    admin, partition, offset = (
-        visit.cluster.admin,
-        visit.required_number("partition"),
-        visit.required_number("offset"),
-    )
-    for each in await admin.list_open_transactions([(visit.topic, partition)]):
+    found = await _hanging(visit)
+    await visit.cluster.admin.abort_hanging_transaction(found)
+    return Done(f"Aborted the hanging transaction of producer {found.producer_id}.", section.path)
+
+
+async def _hanging(visit: Visit) -> OpenTransaction:
+    partition, offset = visit.required_number("partition"), visit.required_number("offset")
+    for each in await visit.cluster.admin.list_open_transactions([(visit.topic, partition)]):
         if each.first_offset == offset:
-            await admin.abort_hanging_transaction(each)
-            return Done(f"Aborted the hanging transaction of producer {each.producer_id}.", section.path)
+            return each
     raise CommandError("that transaction has already ended", ExitCode.NOT_FOUND)
+
+
+def _facts_of(found: OpenTransaction) -> Facts:
+    return {"the transaction at that offset": (found.producer_id, found.producer_epoch)}
 
 
 async def _holding(visit: Visit) -> list[OpenTransaction]:
@@ -85,5 +96,11 @@ def _abort_button(info: TransactionInfo) -> Shown:
 
 def _abort_hanging_button(found: OpenTransaction) -> Shown:
     topic, partition = found.topic_partition
-    action = url("/transactions/abort-hanging", topic=topic, partition=partition, offset=found.first_offset)
+    action = url(
+        "/transactions/abort-hanging",
+        topic=topic,
+        partition=partition,
+        offset=found.first_offset,
+        shown=shown_field(_facts_of(found)),
+    )
     return Shown("Abort", action=action, question=f"Abort the hanging transaction in {topic}:{partition}?")
