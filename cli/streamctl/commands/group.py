@@ -245,18 +245,15 @@ def reset(
     from streamctl.connection import ask, asking
     from streamctl.reports.facts import group_facts
     from streamctl.reports.group_resets import (
-        application_warning,
         apply_resets,
-        jobs_warning,
         plan_resets,
+        reset_warning,
         resets_table,
     )
 
     target = _reset_target(**target_options)
     planned = ask(invocation, lambda cluster: plan_resets(cluster, name, names, target))
-    if warning := jobs_warning(planned) or ask(
-        invocation, lambda cluster: application_warning(cluster, name)
-    ):
+    if warning := ask(invocation, lambda cluster: reset_warning(cluster, name, planned)):
         note(warning)
     what = f"{counted(len(planned), 'partition')} of group '{name}'"
     if not dry_run:

@@ -9,6 +9,7 @@ import click
 from streamctl.completion import queues as complete_queue
 from streamctl.contexts.danger import confirm_change
 from streamctl.invocation import Invocation, cluster_options, list_options, pass_invocation, yes_option
+from streamctl.previews import Facts
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
 from streamctl.watch import WatchedCommand, query_and_show, watch_option
@@ -81,7 +82,12 @@ def delete(invocation: Invocation, /, *, queue: str, name: str, yes: bool) -> No
                 "count as overdue jobs."
             )
 
-    confirm_change(invocation, f"Delete schedule {name} of queue {queue}?", yes=yes)
+    async def facts(cluster: Cluster) -> Facts:
+        found = [each for each in await cluster.admin.list_schedules(queue) if each.name == name]
+        return {f"schedule '{name}'": [(each.cron, each.time_zone, each.every) for each in found]}
+
+    question = f"Delete schedule {name} of queue {queue}?"
+    confirm_change(invocation, question, yes=yes, shows=lambda: ask(invocation, facts))
     ask(invocation, run)
     if invocation.is_data:
         emit(invocation, {"queue": queue, "name": name})

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports.denials import first_names
+from streamctl.reports.own_topics import own_topic_warnings
 from streamctl.reports.queues import FoundQueues, find_queues
 from streamctl.reports.removed_readers import reader_text
-from streamctl.reports.retention.readers import Policy
+from streamctl.reports.retention.readers import Policy, Reader
 from streamctl.reports.retention.survey import survey
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -23,12 +25,16 @@ from streamkeep_common.topics import SCHEDULES_SUFFIX
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
     from streamkeep_proto.v1.queues_pb2 import JobCount, QueueInfo
 
 PATIENCE_S = 6.0
 """How long a deletion waits for the counts. It must work while a queue's host is down."""
 RECOUNTS, RECOUNT_S = 10, 0.25
 """How often a host that has only estimates is asked again, and at what interval."""
+
+_Ends = Mapping[TopicPartition, int] | None
+"""The offsets before which records are deleted, or None if whole topics are."""
 
 
 class Affected(NamedTuple):
@@ -75,7 +81,9 @@ async def record_deletion_warnings(cluster: Cluster, before: Mapping[TopicPartit
         found = await asyncio.gather(*map(of_queue, queues.described))
         return [*(text for texts in found for text in texts), *_uncounted(queues)]
 
-    return await _with_named_readers(cluster, find(), {each.topic for each in before}) if before else []
+    return (
+        await _with_other_losses(cluster, find(), {each.topic for each in before}, before) if before else []
+    )
 
 
 async def topic_deletion_warnings(cluster: Cluster, topics: Collection[str]) -> list[str]:
@@ -89,35 +97,66 @@ async def topic_deletion_warnings(cluster: Cluster, topics: Collection[str]) -> 
             found += _losses(info, jobs, letters)
         return [*found, *_uncounted(queues)]
 
-    return await _with_named_readers(cluster, find(), topics)
+    return await _with_other_losses(cluster, find(), topics, None)
 
 
-async def _with_named_readers(
-    cluster: Cluster, of_queues: Awaitable[list[str]], topics: Collection[str]
+async def _with_other_losses(
+    cluster: Cluster, of_queues: Awaitable[list[str]], topics: Collection[str], before: _Ends
 ) -> list[str]:
-    """Add a warning about each topic's `retain_for`, which also has the readers that ACLs hide."""
-    of_jobs, of_readers = await asyncio.gather(_or_why_not(of_queues), _named_readers(cluster, topics))
-    return [*of_jobs, *of_readers]
+    """Add warnings about the cluster's own topics, and about readers other than queues."""
+    of_jobs, of_readers = await asyncio.gather(
+        _or_why_not(of_queues), _reader_warnings(cluster, topics, before)
+    )
+    return [*own_topic_warnings(topics), *of_jobs, *of_readers]
 
 
-async def _named_readers(cluster: Cluster, topics: Collection[str]) -> list[str]:
+async def _reader_warnings(cluster: Cluster, topics: Collection[str], before: _Ends) -> list[str]:
+    """Name each topic's `retain_for`, which also has the readers that ACLs hide, and its other readers."""
+    described: Sequence[TopicInfo] = []
     try:
         described = await cluster.admin.describe_topics(sorted(topics)) if topics else []
-    except StreamkeepError as error:
-        return [f"The deletion may drop what the readers in retain_for need, which was not checked: {error}"]
-    policies = {each.name: Policy.of(each) for each in described}
-    if not (retaining := [each for each in described if policies[each.name].named]):
-        return []
-    try:
-        readers = await asyncio.wait_for(survey(cluster, retaining, only_named=True), PATIENCE_S)
-    except (StreamkeepError, TimeoutError):  # The warning then says that their progress is unknown.
-        readers = []
+        readers = await asyncio.wait_for(survey(replace(cluster, on_gap=None), described), PATIENCE_S)
+    except (StreamkeepError, TimeoutError) as error:
+        reason = str(error) or f"there was no answer in {seconds_text(PATIENCE_S)}"
+        readers, warnings = (
+            [],
+            [f"The deletion may drop unread records of groups, which was not checked: {reason}"],
+        )
+    else:
+        warnings = _unread_warnings(readers, before)
     known = {(each.policy.topic, each.name): reader_text(each) for each in readers}
-    warnings = []
-    for topic in (each.name for each in retaining):
-        listed = ", ".join(known.get((topic, it), f"{it} (progress unknown)") for it in policies[topic].named)
-        warnings.append(f"The deletion does not wait for the retain_for of topic '{topic}': {listed}.")
+    for topic in described:
+        if named := Policy.of(topic).named:
+            listed = ", ".join(known.get((topic.name, it), f"{it} (progress unknown)") for it in named)
+            warnings.append(
+                f"The deletion does not wait for the retain_for of topic '{topic.name}': {listed}."
+            )
     return warnings
+
+
+def _unread_warnings(readers: Sequence[Reader], before: _Ends) -> list[str]:
+    losers: dict[str, list[str]] = {}
+    for each in readers:
+        if (
+            each.is_named or each.unfinished is not None or each.has_dead_letters
+        ):  # These have other warnings.
+            continue
+        if len(each.logs) < each.policy.partitions:
+            lost = "progress unknown"
+        else:
+            counts = [
+                each.logs[it].records_in(
+                    at, each.logs[it].end if before is None else max(at, before.get(it, 0))
+                )
+                for it, at in each.positions().items()
+            ]
+            lost = amount(counts, "record", "up to ")
+        if lost:
+            losers.setdefault(each.policy.topic, []).append(f"{each.name} ({lost})")
+    return [
+        f"The deletion drops records of topic '{topic}' that are still unread by {first_names(names)}."
+        for topic, names in losers.items()
+    ]
 
 
 async def group_deletion_warnings(cluster: Cluster, groups: Collection[str]) -> list[str]:

@@ -17,6 +17,7 @@ from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.offsets import OffsetStore
 from streamkeep.connect.control.operations import TaskView, live_workers, task_views
 from streamkeep.connect.control.state import Entry, Notice
+from streamkeep.connect.control.topics import WORKERS_GROUP, members_of
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.tasks.checkpoints import Checkpoints
 from streamkeep.connect.tasks.sink_consumer import metadata_of
@@ -217,3 +218,12 @@ def task_details(task: TaskView, now_ms: int, *, with_traceback: bool) -> dict[s
 
 def _between(from_ms: int, to_ms: int) -> str | None:
     return seconds_text(max(0, to_ms - from_ms) / 1_000) if from_ms and to_ms else None
+
+
+async def why_unserved(log: ControlLog, entry: Entry) -> str:
+    """Say why no process would apply a change to this connector, or return "" if one would."""
+    if entry.runner and entry.runner not in await live_workers(log):
+        return "The connector's `connect run` has ended. Run it again, or `apply` it for the workers."
+    if not entry.runner and not await members_of(log.client, WORKERS_GROUP):
+        return "No worker is running. The change takes effect when one starts: streamctl connect worker"
+    return ""

@@ -13,7 +13,7 @@ from streamctl.reports.groups import unknown_group
 from streamctl.reports.listings import groups_at_hand
 from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
-from streamctl.selection.offset_grammar import Kind, Position
+from streamctl.selection.offset_grammar import Kind, Position, as_date
 from streamctl.selection.partition_offsets import (
     PartitionOffsets,
     check_offsets,
@@ -69,6 +69,8 @@ class Reset:
     kept: Affected | None = None
     """For a rewind, the counts that include the unfinished jobs which stay."""
     method: Literal["commit", "rewind", "leave"] = "commit"
+    start: int = 0
+    """The partition's earliest offset."""
 
     def fields(self) -> dict[str, object]:
         return {
@@ -87,7 +89,7 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
 
     Raises CommandError if the group has members or there is nothing to reset.
     """
-    found = await _committed(cluster, group)
+    found = await committed_offsets(cluster, group)
     if isinstance(found, StreamkeepError) and not isinstance(found, UnknownGroupError):
         raise found
     committed = {} if isinstance(found, StreamkeepError) else found
@@ -110,9 +112,24 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
     for each, offsets in known_offsets(await find_offsets(cluster, wanted, target.position)).items():
         commit = committed.get(each)
         before = None if commit is None else commit.offset
-        planned.append(Reset(each, before, target.resolve(offsets, before), offsets.latest))
+        planned.append(
+            Reset(each, before, target.resolve(offsets, before), offsets.latest, start=offsets.earliest)
+        )
+    _refuse_date_as_offset(target, planned)
     await _commit(cluster, group, planned, validate_only=True)
     return await _with_jobs(cluster, group, planned, target)
+
+
+def _refuse_date_as_offset(target: Target, planned: Sequence[Reset]) -> None:
+    """An offset beyond the end stands for the end, so a date such as 20130131 would skip every record."""
+    position = target.position
+    if position is None or position.kind is not Kind.OFFSET or not (day := as_date(position.value)):
+        return
+    if all(each.end < position.value for each in planned):
+        raise CommandError(
+            f"no partition reaches offset {position.value}; if that is a date, give it as the time {day}",
+            ExitCode.USAGE,
+        )
 
 
 async def _with_jobs(cluster: Cluster, group: str, planned: list[Reset], target: Target) -> list[Reset]:
@@ -164,6 +181,17 @@ def _in_queue(reset: Reset, jobs: Affected, read_offset: int, target: Target, *,
     return replace(reset, after=after, jobs=jobs._replace(unfinished=0), kept=jobs, method="rewind")
 
 
+async def reset_warning(cluster: Cluster, group: str, planned: Sequence[Reset]) -> str:
+    """Return what the user should know before a reset, or ""."""
+    skipped = [max(0, it.after - max(it.before or 0, it.start)) for it in planned if it.jobs is None]
+    records = amount(skipped, "unread record", "up to ")
+    sentences = (
+        records and f"The reset skips {records}.",
+        jobs_warning(planned) or await _application_warning(cluster, group),
+    )
+    return " ".join(filter(None, sentences))
+
+
 def jobs_warning(planned: Sequence[Reset]) -> str:
     """Return how many jobs the reset of a queue drops, keeps and repeats, or "" if there are none."""
     jobs, sentences = [each.jobs for each in planned if each.jobs], []
@@ -179,7 +207,7 @@ def jobs_warning(planned: Sequence[Reset]) -> str:
     return " ".join(sentences)
 
 
-async def application_warning(cluster: Cluster, group: str) -> str:
+async def _application_warning(cluster: Cluster, group: str) -> str:
     """Return what a reset means if the group is that of a Streams application, or ""."""
     if group not in application_names(each.name for each in await cluster.admin.list_topics()):
         return ""
@@ -225,7 +253,9 @@ async def _by_queue(cluster: Cluster, group: str, planned: Sequence[Reset]) -> M
     return divided
 
 
-async def _committed(cluster: Cluster, group: str) -> dict[TopicPartition, CommittedOffset] | StreamkeepError:
+async def committed_offsets(
+    cluster: Cluster, group: str
+) -> dict[TopicPartition, CommittedOffset] | StreamkeepError:
     """Return a group's committed offsets, or a share group's lowest unfinished ones."""
     if not await names_share_group(cluster, group):
         return (await cluster.admin.list_group_offsets([group]))[group]
@@ -246,7 +276,7 @@ async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> d
     A topic that the group has left before its first commit counts with offset 0, as it does for retention.
     Raises CommandError if the group or a partition does not exist.
     """
-    committed = await _committed(cluster, group)
+    committed = await committed_offsets(cluster, group)
     if isinstance(committed, UnknownGroupError):
         raise await unknown_group(cluster, group)
     if isinstance(committed, StreamkeepError):

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from enum import Enum
 
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
@@ -35,6 +35,7 @@ MAX_OFFSET = 2**63 - 1
 _MAX_CHARACTERS = 200
 _LIKELY_MS = range(10**12, 10**13)
 """The years 2001 to 2286. Any other number is more likely in another unit, or a date such as 20130131."""
+_LIKELY_DATES = range(1970_01_01, 2100_01_01)
 _OTHER_UNITS = {"seconds": range(10**9, 10**10), "microseconds": range(10**15, 10**16)}
 
 
@@ -124,14 +125,24 @@ def unit_question(wanted: OffsetRange, text: str) -> str | None:
     return next((_question(number) for number in _unlikely_numbers(wanted, text)), None)
 
 
-def refuse_far_future(wanted: OffsetRange, text: str) -> None:
-    """Raise OffsetSyntaxError for a timestamp that is too large to be meant as ms since 1970.
+def refuse_misread_time(wanted: OffsetRange, text: str) -> None:
+    """Raise OffsetSyntaxError for a timestamp that cannot be meant as ms since 1970.
 
-    It lies after every record, so a command that deletes or skips up to it would take them all.
+    It lies after or before every record, so a command would delete, skip or repeat them all.
     """
     for number in _unlikely_numbers(wanted, text):
         if number >= _LIKELY_MS.stop:
             raise OffsetSyntaxError(f"{_question(number)} To pass all records, use `end`.")
+        if number in _OTHER_UNITS["seconds"] or as_date(number):
+            raise OffsetSyntaxError(_question(number))
+
+
+def as_date(number: int) -> date | None:
+    """Return the day for which a number such as 20130131 may stand."""
+    try:
+        return date.fromisoformat(str(number)) if number in _LIKELY_DATES else None
+    except ValueError:
+        return None
 
 
 def _unlikely_numbers(wanted: OffsetRange, text: str) -> list[int]:

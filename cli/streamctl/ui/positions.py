@@ -46,7 +46,7 @@ def _parsed(start: str, until: str | None, options: str, *, discards: bool = Fal
     try:
         wanted = grammar.parse_span(start, until, now_ms=RealClock().now_ms())
         if discards:
-            grammar.refuse_far_future(wanted, start)
+            grammar.refuse_misread_time(wanted, start)
     except grammar.OffsetSyntaxError as error:
         raise click.BadParameter(str(error), param_hint=options) from error
     if question := grammar.unit_question(wanted, f"{start} {until or ''}"):

@@ -350,7 +350,7 @@ def test_only_an_allowed_user_aborts_a_transaction_and_only_the_one_shown(cluste
         ("/topics/shop/produce", {"tombstone": "on"}, "needs a key"),
         ("/topics/shop/produce", {"partition": "7"}, "partition"),
         ("/topics/shop/resend?partition=0&offset=999", {"destination": "shop"}, "no record at offset 999"),
-        ("/group/plan?name=shop-reader", {"position": "1:2"}, "not a range"),
+        ("/group/plan?name=shop-reader", {"position": "1:2"}, "is a range"),
         ("/group/plan?name=shop-reader", {"position": "@20260101000000"}, "the year 2612"),
         ("/group/reset?name=shop-reader", {"plan": "[1]"}, "malformed"),
         ("/search?topic=shop&offsets=noon", {}, "not an offset"),

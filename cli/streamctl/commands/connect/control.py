@@ -19,12 +19,11 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
 from streamctl.invocation import STALL_TIMEOUT_S, Invocation
 from streamctl.previews import Facts
-from streamctl.reports.connectors import find_connector
+from streamctl.reports.connectors import find_connector, why_unserved
 from streamctl.ui.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.operations import change, dismiss, live_workers, register, task_views
 from streamkeep.connect.control.state import CopyRequest, Entry, Wanted, subject_key
-from streamkeep.connect.control.topics import WORKERS_GROUP, members_of
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.likely_secrets import secret_warnings
 from streamkeep.connect.workers.standalone import clean_up
@@ -205,13 +204,9 @@ async def _is_served(log: ControlLog, entry: Entry) -> bool:
 
     If there is none, tell the user.
     """
-    if entry.runner and entry.runner not in await live_workers(log):
-        note("The connector's `connect run` has ended. Run it again, or `apply` it for the workers.")
-        return False
-    if not entry.runner and not await members_of(log.client, WORKERS_GROUP):
-        note("No worker is running. The change takes effect when one starts: streamctl connect worker")
-        return False
-    return True
+    if reason := await why_unserved(log, entry):
+        note(reason)
+    return not reason
 
 
 def _report_outcome(invocation: Invocation, entry: Entry, outcome: str) -> None:

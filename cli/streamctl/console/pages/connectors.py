@@ -17,6 +17,7 @@ from streamctl.reports.connectors import (
     list_connectors,
     task_details,
     tasks_table,
+    why_unserved,
 )
 from streamctl.reports.denials import warn_of_hidden
 from streamkeep.connect.control.log import open_control
@@ -91,6 +92,9 @@ async def control(visit: Visit) -> Done:
         wanted: Wanted = "paused" if verb == "pause" else "running"
         if verb == "restart" and entry.wanted != "running":
             raise CommandError(f"'{name}' is {entry.wanted}, so it cannot be restarted")
+        unserved = await why_unserved(log, entry) if verb in ("restart", "resume") else ""
+        if unserved and verb == "restart" and entry.runner:
+            raise CommandError(f"nothing was restarted. {unserved}")
         try:
             if verb == "dismiss":
                 await dismiss(log, entry, [visit.required("notice")])
@@ -98,7 +102,8 @@ async def control(visit: Visit) -> Done:
                 await change(log, entry, wanted)
         except Refused as error:
             raise CommandError(str(error)) from error
-    return Done(f"{_OUTCOMES[verb]} {name}.", _url(name))
+    message = f"Asked {name} to {verb}. {unserved}" if unserved else f"{_OUTCOMES[verb]} {name}."
+    return Done(message, _url(name))
 
 
 def _url(name: str) -> str:

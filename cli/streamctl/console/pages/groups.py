@@ -12,6 +12,7 @@ from streamctl.console.charts import history_chart
 from streamctl.console.history import LAG
 from streamctl.console.listing import PAGE_ROWS, Grid, Shown, group_url, listing, topic_url
 from streamctl.console.previews import shown_field
+from streamctl.console.records.positions import typed_position
 from streamctl.console.rendering import plural
 from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
@@ -25,10 +26,9 @@ from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import (
     Reset,
     Target,
-    application_warning,
     apply_resets,
-    jobs_warning,
     plan_resets,
+    reset_warning,
     resets_table,
 )
 from streamctl.reports.groups import (
@@ -40,7 +40,7 @@ from streamctl.reports.groups import (
     state_text,
 )
 from streamctl.reports.share_groups import queues_table
-from streamctl.selection.offset_grammar import parse_offsets, refuse_far_future
+from streamctl.selection.offset_grammar import OffsetRange, refuse_misread_time
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 
@@ -112,7 +112,7 @@ async def plan(visit: Visit) -> Response:
     values = {
         "name": name,
         "resets": listing(resets_table(planned[:PAGE_ROWS]), "", {}),
-        "warning": jobs_warning(planned) or await application_warning(visit.cluster, name),
+        "warning": await reset_warning(visit.cluster, name, planned),
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "shown": shown,
         "plan": msgspec.json.encode(planned).decode(),
@@ -131,11 +131,10 @@ def _target(visit: Visit) -> Target:
         if not _SHIFT.fullmatch(shift):
             raise CommandError(f"the shift must be a whole number, not '{shift[:40]}'", ExitCode.USAGE)
         return Target(None, int(shift))
-    wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
-    refuse_far_future(wanted, position)
-    if wanted.stop is not None:
-        raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
-    return Target(wanted.start)
+    if (wanted := typed_position(position, round(visit.now_s * 1_000))) is None:
+        raise CommandError("give a position or a shift", ExitCode.USAGE)
+    refuse_misread_time(OffsetRange(wanted), position)
+    return Target(wanted)
 
 
 def _names(visit: Visit, view: GroupView) -> list[str]:

@@ -8,12 +8,21 @@ from contextlib import aclosing
 import msgspec
 from starlette.responses import HTMLResponse, Response
 
-from streamctl.console.codecs import AUTO, parsed
+from streamctl.console.codecs import AUTO
 from streamctl.console.listing import Shown, topic_url, url
 from streamctl.console.previews import shown_field
 from streamctl.console.records.decoding import Decoder
-from streamctl.console.records.drafts import Draft, draft_of, headers_text, parse_headers
-from streamctl.console.records.encoding import encoded, encoded_like
+from streamctl.console.records.drafts import (
+    RETURN_SIGN,
+    Draft,
+    bytes_of,
+    draft_of,
+    has_returns,
+    headers_text,
+    is_still_encoded,
+    parse_headers,
+)
+from streamctl.console.records.encoding import check_copy, encoded, encoded_like
 from streamctl.console.records.fields import document_of
 from streamctl.console.records.parameters import chosen_formats, format_of
 from streamctl.console.records.reading import batches_in, consumer_of
@@ -104,11 +113,11 @@ async def produce(visit: Visit) -> Done:
         raise CommandError("a tombstone needs a key, and its value must be left empty", ExitCode.USAGE)
     headers = [(name, text.encode()) for name, text in visit.pairs("headers")]
 
-    async def bytes_of(part: str) -> bytes:
+    async def encode(part: str) -> bytes:
         return await encoded(visit, part=part, form=format_of(visit, part), text=typed[part])
 
-    key = await bytes_of("key") if typed["key"] else None
-    value = None if is_tombstone else await bytes_of("value")
+    key = await encode("key") if typed["key"] else None
+    value = None if is_tombstone else await encode("value")
     partition, count = visit.number("partition"), len((await visit.cluster.topic(visit.topic)).partitions)
     schema = await _schema(visit, "value", value, typed["value"].encode())
     message, page_url = await _send(visit, visit.topic, key, value, headers, partition=partition)
@@ -134,6 +143,7 @@ async def resend(visit: Visit) -> Done:
     """
     record, target = await _record(visit), visit.required("destination")
     partition = record.partition if target == record.topic else None
+    await _check_schemas(visit, target, record, record.key, record.value)
     return await _send(visit, target, record.key, record.value, list(record.headers), partition=partition)
 
 
@@ -159,6 +169,8 @@ async def editor(visit: Visit) -> Response:
         for part, each in drafts.items()
         if each.form == AUTO
     }
+    if any(RETURN_SIGN in each.text and has_returns(getattr(record, part)) for part, each in drafts.items()):
+        notes.append(f"the sign {RETURN_SIGN} stands for a carriage return")
     values = {
         "drafts": drafts,
         "headers": headers,
@@ -178,7 +190,16 @@ async def resend_edited(visit: Visit) -> Done:
     headers, partition = parse_headers(_typed(visit, "headers")), visit.number("to_partition")
     if partition is None and (target, key) == (record.topic, record.key):
         partition = record.partition
+    await _check_schemas(visit, target, record, key, value)
     return await _send(visit, target, key, value, headers, partition=partition)
+
+
+async def _check_schemas(
+    visit: Visit, target: str, original: Record, key: bytes | None, value: bytes | None
+) -> None:
+    await visit.cluster.topic(target)
+    await check_copy(visit, target, "key", key, original.key)
+    await check_copy(visit, target, "value", value, original.value)
 
 
 async def _drafts(visit: Visit, record: Record) -> tuple[dict[str, Draft], list[str]]:
@@ -193,22 +214,28 @@ async def _drafts(visit: Visit, record: Record) -> tuple[dict[str, Draft], list[
 
 async def _edited(visit: Visit, part: str, stored: bytes | None, original: Draft) -> bytes | None:
     text, form = _typed(visit, part), format_of(visit, f"edited_{part}")
-    if Draft(text, form) == original:
+    if (draft := Draft(text, form)) == original:
         return stored
+    if is_still_encoded(draft, original):
+        raise CommandError(
+            f"nothing was sent, because the {part} is still written in {original.form}; choosing Text "
+            "does not convert it. Keep its format, or use Produce to send these very characters",
+            ExitCode.USAGE,
+        )
     if part == "key" and not text:
         return None
     if form == AUTO:
         return await encoded_like(visit, stored, part=part, text=text)
     if form == "text" and isinstance(document_of(stored), dict | list):
         try:
-            msgspec.json.decode(text, type=msgspec.Raw)
+            msgspec.json.decode(bytes_of(draft, stored, part), type=msgspec.Raw)
         except msgspec.DecodeError as error:
             raise CommandError(
                 f"nothing was sent, because the {part} is no longer JSON ({error}); correct it, or use "
                 "Produce to send it as it is",
                 ExitCode.USAGE,
             ) from None
-    return parsed(text, form, part)
+    return bytes_of(draft, stored, part)
 
 
 def _typed(visit: Visit, name: str) -> str:

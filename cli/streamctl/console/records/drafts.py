@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -13,6 +14,8 @@ from streamctl.escaping import escape_json, escape_text
 
 _ESCAPE = re.compile(rb"\\(x[0-9a-fA-F]{2}|[\\n]|)")
 _ESCAPED = {b"\\": b"\\", b"n": b"\n"}
+RETURN_SIGN = "\N{SYMBOL FOR CARRIAGE RETURN}"
+"""Stands for a carriage return in text, because a text area would turn that into a line feed."""
 
 
 class Draft(NamedTuple):
@@ -33,10 +36,31 @@ def draft_of(stored: bytes | None, decoded: bytes | None, form: str) -> Draft:
         return Draft(escape_json(msgspec.json.format(decoded).decode()), AUTO)
     form = "text" if form == AUTO else form
     if (data := shown(stored, form)) is not None:
-        text = escape_text(data.decode(errors="replace"))
-        if parsed(text, form, "record") == stored:
-            return Draft(text, form)
+        text = data.decode(errors="replace")
+        draft = Draft(escape_text(text.replace("\r", RETURN_SIGN) if has_returns(stored) else text), form)
+        if bytes_of(draft, stored, "record") == stored:
+            return draft
     return Draft(stored.hex(" "), "hex")
+
+
+def has_returns(stored: bytes | None) -> bool:
+    """Return whether `RETURN_SIGN` stands for a carriage return in the drafts of this key or value."""
+    return stored is not None and b"\r" in stored
+
+
+def bytes_of(draft: Draft, stored: bytes | None, part: str) -> bytes:
+    """The inverse of `draft_of`, for a draft that the user may have edited. Raises ValueError."""
+    text = draft.text.replace(RETURN_SIGN, "\r") if has_returns(stored) else draft.text
+    return parsed(text, draft.form, part)
+
+
+def is_still_encoded(draft: Draft, original: Draft) -> bool:
+    """Return whether the user chose Text for a draft in hex or base64, as if that converted it."""
+    if draft.form != "text" or original.form not in ("hex", "base64") or not draft.text.strip():
+        return False
+    if original.form == "base64":  # Many words are valid base64.
+        return draft.text == original.text
+    return all(each in string.hexdigits for each in "".join(draft.text.split()))
 
 
 def headers_text(headers: Iterable[tuple[str, bytes]]) -> str:

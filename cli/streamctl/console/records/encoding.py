@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,7 @@ from streamctl.console.codecs import AUTO, parsed
 from streamctl.console.records.scanning import newest_records
 from streamctl.console.subjects import may_read_id, require_read, subject_access
 from streamctl.console.visit import Visit
-from streamctl.contexts.schema_registry import json_writer
+from streamctl.contexts.schema_registry import json_writer, registry_admin
 from streamctl.errors import CommandError, ExitCode
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.serializers import SchemaRegistryError
@@ -36,7 +37,7 @@ async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
         raise _refusal(f"a schema for the {part} needs a schema registry, and the automatic format")
     if form != AUTO:
         return parsed(text, form, part)
-    sample = await _sample(visit.cluster, visit.topic, part) if registry or part == "value" else None
+    sample = _best(await _samples(visit.cluster, visit.topic, part)) if registry or part == "value" else None
     if not registry:
         _refuse_if_it_has_a_schema(sample)
         return text.encode()
@@ -54,11 +55,58 @@ async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
 
 def _refuse_if_it_has_a_schema(sample: bytes | None) -> None:
     """Without a registry only text can be sent, which the consumers of such a topic could not read."""
-    if sample is not None and len(sample) > 5 and sample.startswith(_SCHEMA_PREFIX) and any(sample[:5]):
+    if _framed_id(sample):
         problem = (
             "this topic's values look as if they had a registered schema, but the context has no registry"
         )
         raise _refusal(f"{problem}; {_AS_TYPED}")
+
+
+def _framed_id(data: bytes | None) -> int | None:
+    """Return the schema id with which a key or value seems to start."""
+    is_framed = data is not None and len(data) > 5 and data.startswith(_SCHEMA_PREFIX)
+    return int.from_bytes(data[:5]) or None if data and is_framed else None
+
+
+async def check_copy(
+    visit: Visit, destination: str, part: str, data: bytes | None, stored: bytes | None
+) -> None:
+    """Raise CommandError if a topic has a schema for its keys or values, and `data` has none of that topic's.
+
+    `data` is a copy, perhaps edited, of the key or value `stored` in the topic that the user is looking at.
+    """
+    registry, is_same_topic = visit.console.options.registry, destination == visit.topic
+    if data is None or not (registry or part == "value"):
+        return
+    if is_same_topic and data == stored and (part == "key" or _framed_id(data)):
+        return
+    samples = await _samples(visit.cluster, destination, part) + ([stored or b""] if is_same_topic else [])
+    if registry:
+        try:
+            fits = await asyncio.to_thread(_fits, registry, f"{destination}-{part}", data, samples)
+        except SchemaRegistryError as error:
+            raise CommandError(f"nothing was sent, because {error.message}") from error
+    else:
+        used = set(map(_framed_id, samples)) - {None}
+        fits = not used or _framed_id(data) in used
+    if not fits:
+        raise _refusal(
+            f"topic '{destination}' has a schema for its {part}s, and this {part} was not written with it; "
+            "use that topic's Produce, which encodes JSON with its schema"
+        )
+
+
+def _fits(registry: Mapping[str, str], subject: str, data: bytes, samples: Sequence[bytes]) -> bool:
+    """A topic's schemas are the versions of its subject, and those of its newest records."""
+    writer = json_writer(registry)
+    if writer.schema_for(subject, _best(samples)) is None:
+        return True
+    if not writer.describe(data):
+        return False
+    if any(each[:5] == data[:5] for each in samples):
+        return True
+    places = registry_admin(registry).places(int.from_bytes(data[:5]), deleted=True)
+    return any(each.subject == subject for each in places)
 
 
 async def _schema_id(
@@ -112,9 +160,13 @@ def _refusal(reason: str) -> CommandError:
     return CommandError(f"nothing was sent: {reason}", ExitCode.USAGE)
 
 
-async def _sample(cluster: Cluster, topic: str, part: str) -> bytes | None:
-    """Return a recent key or value, preferably one with a schema id. A user who may only write gets None."""
+async def _samples(cluster: Cluster, topic: str, part: str) -> list[bytes]:
+    """Return some recent keys or values. A user who may only write gets none."""
     with suppress(AuthorizationFailedError):
-        found = [getattr(each, part) or b"" for each in await newest_records(cluster, topic)]
-        return max(found, key=lambda data: (data.startswith(_SCHEMA_PREFIX), bool(data)), default=None)
-    return None
+        return [getattr(each, part) or b"" for each in await newest_records(cluster, topic)]
+    return []
+
+
+def _best(samples: Sequence[bytes]) -> bytes | None:
+    """Return one of the samples, preferably one with a schema id."""
+    return max(samples, key=lambda data: (data.startswith(_SCHEMA_PREFIX), bool(data)), default=None)

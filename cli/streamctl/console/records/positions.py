@@ -10,7 +10,7 @@ from streamctl.selection.offset_grammar import Kind, Position, parse_position
 
 def parse_bounds(start: str, until: str, *, now_ms: int) -> tuple[Position | None, Position | None]:
     """Parse both fields, of which either may be empty. Raises ValueError."""
-    first, last = _position(start.strip(), now_ms), _position(until.strip(), now_ms)
+    first, last = typed_position(start.strip(), now_ms), typed_position(until.strip(), now_ms)
     if first and last and first.kind is last.kind in (Kind.OFFSET, Kind.TIME) and first.value > last.value:
         raise ValueError(
             f"the range from {position_text(first)} until {position_text(last)} ends before it starts"
@@ -31,6 +31,7 @@ def position_text(position: Position) -> str:
             return f"the {position.kind.value}"
 
 
-def _position(text: str, now_ms: int) -> Position | None:
+def typed_position(text: str, now_ms: int) -> Position | None:
+    """Parse a field that has one position, or is empty. Raises ValueError."""
     is_grouped = re.fullmatch(r"\d{1,3}(,\d{3})+", text)  # The console shows offsets as 2,632.
     return parse_position(text.replace(",", "") if is_grouped else text, now_ms=now_ms) if text else None

@@ -95,6 +95,7 @@ function showFailure(target, text) {
 }
 
 document.addEventListener("input", ({ target }) => {
+  abandonPreviews(target.closest("dialog"));
   target.closest("dialog")?.querySelector(".answer")?.replaceChildren(); // An earlier preview no longer applies.
   if (!target.matches("[data-filter]")) return;
   setParameter("page", "");
@@ -113,6 +114,63 @@ function setParameter(name, value) {
 $("#filters")?.addEventListener("formdata", ({ formData }) => {
   for (const [name, value] of [...formData]) if (value === (name.endsWith("_format") ? "auto" : "")) formData.delete(name);
   if (!["key", "value", "header"].some((name) => formData.has(name))) formData.delete("mode");
+});
+
+// --- One press sends once ---
+
+const changesUnderWay = new Set();
+const scopeOf = (element) => element.closest("dialog") ?? element;
+
+document.addEventListener("htmx:before:request", ({ detail: { ctx } }) => {
+  if (ctx.request.method !== "POST") return;
+  ctx.scope = scopeOf(ctx.sourceElement);
+  changesUnderWay.add(ctx);
+});
+
+document.addEventListener("htmx:finally:request", ({ detail: { ctx } }) => {
+  if (!ctx.hx?.redirect) changesUnderWay.delete(ctx); // Otherwise the form stays until the next page arrives.
+});
+
+addEventListener("pageshow", () => changesUnderWay.clear());
+
+// Disabling a button is not enough, since Ctrl-Enter submits without one, and htmx would queue the request.
+document.addEventListener("submit", (event) => {
+  const isUnderWay = [...changesUnderWay].some(({ scope }) => scope === scopeOf(event.target));
+  if (!isUnderWay && !event.target.querySelector(".submit:disabled")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, true);
+
+// A preview that is still on its way would appear under fields that have changed since.
+function abandonPreviews(dialog) {
+  const isPreview = ({ action }) => /\/(plan|check)$/.test(new URL(action, location).pathname);
+  for (const { scope, request } of changesUnderWay) if (scope === dialog && isPreview(request)) request.abort();
+}
+
+// A dialog can be confirmed only once it shows its preview.
+function awaitPreviews(form) {
+  const isWaiting = (part) => part.textContent === part.dataset.waiting;
+  form.querySelector(".submit").disabled = [...form.querySelectorAll("[data-waiting]")].some(isWaiting);
+}
+
+document.addEventListener("htmx:finally:request", ({ detail: { ctx } }) => {
+  if (ctx.sourceElement.matches("[data-waiting]")) awaitPreviews(ctx.sourceElement.closest("form"));
+});
+
+// --- A result stands only under the form that gave it ---
+
+const queryForm = $("#filters, form.editor");
+const textOf = (form) => new URLSearchParams(new FormData(form)).toString();
+let answeredQuery = queryForm && textOf(queryForm);
+
+function markOutdated() {
+  $("#content").toggleAttribute("data-outdated", textOf(queryForm) !== answeredQuery);
+}
+
+queryForm?.addEventListener("input", () => {
+  markOutdated();
+  document.querySelectorAll("[hx-target='#export']").forEach((button) => htmx.trigger(button, "htmx:abort"));
+  $("#export")?.replaceChildren();
 });
 
 // --- Charts ---
@@ -215,6 +273,7 @@ new MutationObserver((changes) => {
 // --- Streams: lines of JSON, each with HTML for one element ---
 
 let running = null;
+let lastStream = Promise.resolve();
 let heldUpdates = [];
 
 async function apply({ target, html, swap }) {
@@ -241,29 +300,38 @@ async function readUpdates(response) {
   }
 }
 
-async function stream(form) {
-  if (running) return;
-  running = new AbortController();
-  const stop = form.querySelector("[data-stop]");
+// A new stream replaces the one that runs. It starts once that can no longer change the page.
+function stream(form) {
   const body = form.method === "post" ? new URLSearchParams(new FormData(form)) : undefined;
+  running?.abort();
+  const controller = (running = new AbortController());
+  lastStream = lastStream.then(() => follow(form, body, controller));
+}
+
+async function follow(form, body, controller) {
+  const stop = form.querySelector("[data-stop]");
+  $("#result")?.replaceChildren();
   let isStopped = !body; // A live view has no end of its own.
   delete $("#progress").dataset.stopped;
   stop.hidden = false;
   try {
-    await readUpdates(await fetch(form.action, { method: form.method, body, redirect, headers: { "HX-Request": "true" }, signal: running.signal }));
+    await readUpdates(await fetch(form.action, { method: form.method, body, redirect, headers: { "HX-Request": "true" }, signal: controller.signal }));
   } catch (error) {
     if (error.name !== "AbortError") showDisconnected();
     isStopped = true;
   }
   if (isStopped) $("#progress").dataset.stopped = "";
   stop.hidden = true;
-  running = null;
+  if (running === controller) running = null;
 }
 
 document.addEventListener("submit", (event) => {
   const form = event.target;
   if (!form.matches("[data-stream]")) return;
   event.preventDefault();
+  if (running && textOf(form) === answeredQuery) return;
+  answeredQuery = textOf(form);
+  markOutdated();
   const query = form.elements.q.value;
   setParameter("q", query.length < 4000 ? query : "");
   const readsNulls = form.elements.on_error.checked;
@@ -300,6 +368,7 @@ function openDialog(dialog) {
   dialog.querySelector(".answer")?.replaceChildren();
   for (const part of dialog.querySelectorAll("[data-waiting]")) {
     part.textContent = part.dataset.waiting;
+    awaitPreviews(part.closest("form"));
     htmx.trigger(part, "opened");
   }
 }
@@ -326,6 +395,13 @@ function moveFocus(event, items) {
   items[items.indexOf(document.activeElement) + (event.key === "ArrowDown" ? 1 : -1)]?.focus();
 }
 
+// The list may still be that of an earlier text.
+async function openFirstMatch(input) {
+  const response = await fetch(`${input.getAttribute("hx-get")}?${new URLSearchParams({ q: input.value })}`, { redirect, headers: { "HX-Request": "true" } });
+  const first = response.ok && new DOMParser().parseFromString(await response.text(), "text/html").querySelector("a");
+  if (first) location.assign(first.getAttribute("href"));
+}
+
 document.addEventListener("keydown", (event) => {
   const { key, target } = event;
   const isCommand = event.ctrlKey || event.metaKey;
@@ -334,7 +410,7 @@ document.addEventListener("keydown", (event) => {
     event.preventDefault();
     $("#go-to").showModal();
   } else if (isCommand && key === "Enter") target.form?.requestSubmit();
-  else if (key === "Enter" && target.matches("#go-to input")) $("#matches a")?.click();
+  else if (key === "Enter" && target.matches("#go-to input")) openFirstMatch(target).catch(showDisconnected);
   else if (isArrow && target.closest("#go-to")) moveFocus(event, [...document.querySelectorAll("#go-to :is(input, a)")]);
   else if (isArrow && target.closest("#rows")) moveFocus(event, [...document.querySelectorAll("#rows a")]);
   else if (key === "Escape" && !$("dialog[open]")) closeDetail();
