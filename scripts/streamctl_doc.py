@@ -61,7 +61,8 @@ so it takes no `--bootstrap`. A command's section repeats one only if it has ano
 
 Contexts are stored in `$XDG_CONFIG_HOME/streamkeep/streamctl.toml`, by default under `~/.config`. A context
 that was added with `--danger` is shown in red, and destructive commands ask you to type its name. `--yes`
-skips the confirmation, and is required without a terminal.
+skips the confirmation, and is required without a terminal. If what a prompt showed changes before you answer,
+as when its topic is recreated or its group commits, the command fails and changes nothing.
 
 A cluster that `STREAMKEEP_BOOTSTRAP` selects has no context to name its schema registry. Instead,
 `STREAMCTL_REGISTRY_FILE` can name a TOML file with `schema_registry = "URL"` and the other registry options
