@@ -19,7 +19,7 @@ from streamctl.reports.retention.readers import Policy, Reader
 from streamctl.reports.retention.survey import survey
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
-from streamkeep.admin.queues import count_jobs
+from streamkeep.admin.queues import count_jobs, dead_letter_end
 from streamkeep_common.queues import DEAD_LETTERS, PROTOCOL_TYPE
 from streamkeep_common.topics import SCHEDULES_SUFFIX
 
@@ -180,12 +180,15 @@ async def group_deletion_warnings(cluster: Cluster, groups: Collection[str]) -> 
 
 
 async def letters_to_discard(cluster: Cluster, queue: str, until: int | None) -> str:
-    """Return how many dead letters `queue discard` would skip, with the noun."""
-    dead = (await cluster.admin.describe_queue(queue)).dead
-    if until is None or not dead:
-        return counted(dead, "dead letter")
-    before = (await affected_at(cluster, queue, {DEAD_LETTERS: until}))[DEAD_LETTERS].unfinished
-    return f"up to {counted(min(dead, before), 'dead letter')}"
+    """Return how many dead letters a discard would skip, with the noun. A redrive takes the same ones."""
+    info, end = await cluster.admin.describe_queue(queue), await dead_letter_end(cluster.client, queue, until)
+    if end is None or end.offset <= info.redrive_offset:
+        return counted(0, "dead letter")
+    # The host also counts the jobs of earlier redrives. Those can only become fewer between the two counts.
+    total = (await affected_at(cluster, queue, {DEAD_LETTERS: end.offset}))[DEAD_LETTERS]
+    redriven = (await affected_at(cluster, queue, {DEAD_LETTERS: info.redrive_offset}))[DEAD_LETTERS]
+    qualifier = "up to " if total.is_estimate or redriven.unfinished else ""
+    return qualifier + counted(total.unfinished - redriven.unfinished, "dead letter")
 
 
 async def _queues(cluster: Cluster, groups: Collection[str] | None = None) -> FoundQueues:

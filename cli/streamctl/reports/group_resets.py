@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.affected_jobs import Affected, affected_at, amount, unfinished_amount
-from streamctl.reports.groups import unknown_group
+from streamctl.reports.groups import PartitionLag, in_records, unknown_group
 from streamctl.reports.listings import groups_at_hand
 from streamctl.reports.share_groups import names_share_group, progress_in, queues_of
 from streamctl.reports.table import Table
@@ -71,6 +71,15 @@ class Reset:
     method: Literal["commit", "rewind", "leave"] = "commit"
     start: int = 0
     """The partition's earliest offset."""
+    passed: int = 0
+    """How many offsets from `after` on are known to hold nothing that the group will read."""
+    is_bound: bool = False
+    """Whether `lag` is only an upper bound."""
+
+    @property
+    def lag(self) -> int:
+        """The group's lag in this partition after the reset."""
+        return max(0, self.end - self.after - self.passed) + (self.kept.unfinished if self.kept else 0)
 
     def fields(self) -> dict[str, object]:
         return {
@@ -78,7 +87,7 @@ class Reset:
             "partition": self.topic_partition.partition,
             "from_offset": self.before,
             "to_offset": self.after,
-            "lag": self.end - self.after,
+            "lag": self.lag,
             "dropped_jobs": self.jobs.unfinished if self.jobs else None,
             "repeated_jobs": self.jobs.finished if self.jobs else None,
         }
@@ -117,7 +126,17 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
         )
     _refuse_date_as_offset(target, planned)
     await _commit(cluster, group, planned, validate_only=True)
-    return await _with_jobs(cluster, group, planned, target)
+    return await _with_lags(cluster, await _with_jobs(cluster, group, planned, target))
+
+
+async def _with_lags(cluster: Cluster, planned: Sequence[Reset]) -> list[Reset]:
+    """Count what is left to read as `describe_group` will after the reset."""
+    topics = await cluster.admin.describe_topics(sorted({each.topic_partition.topic for each in planned}))
+    offsets = [PartitionLag(*it.topic_partition, None, it.after, it.start, it.end) for it in planned]
+    return [
+        replace(it, passed=max(it.passed, it.end - it.after - (left.lag or 0)), is_bound=left.is_bound)
+        for it, left in zip(planned, await in_records(cluster, offsets, topics), strict=True)
+    ]
 
 
 def _refuse_date_as_offset(target: Target, planned: Sequence[Reset]) -> None:
@@ -174,7 +193,7 @@ def _passes_only_unread(planned: Sequence[Reset], read: Mapping[TopicPartition, 
 def _in_queue(reset: Reset, jobs: Affected, read_offset: int, target: Target, *, is_forward: bool) -> Reset:
     if target.position is None and not target.shift and (reset.before or 0) <= reset.end:
         # A commit would repeat the finished jobs. The queue passes deleted records by itself.
-        return replace(reset, jobs=Affected(0, 0), method="leave")
+        return replace(reset, jobs=Affected(0, 0), method="leave", passed=jobs.finished)
     if is_forward:
         return replace(reset, jobs=jobs)
     after = min(reset.after, read_offset)
@@ -266,7 +285,7 @@ async def committed_offsets(
 def resets_table(planned: Sequence[Reset]) -> Table:
     return Table(
         ("TOPIC", "PARTITION", "FROM", "TO", "LAG"),
-        [(*each.topic_partition, each.before, each.after, each.end - each.after) for each in planned],
+        [(*each.topic_partition, each.before, each.after, each.lag) for each in planned],
     )
 
 

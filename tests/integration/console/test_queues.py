@@ -54,7 +54,8 @@ def test_the_group_of_a_limited_or_paused_queue_says_so_and_blames_no_worker(clu
 
 def test_the_dialogs_count_the_jobs_that_they_drop(cluster, visitor):
     def counts_on(page):
-        (address,) = re.findall(r'hx-get="([^"]*/losses[^"]*)"', visitor.get(page).text)
+        addresses = re.findall(r'hx-get="([^"]*/losses[^"]*)"', visitor.get(page).text)
+        (address,) = [each for each in addresses if "redrive" not in each]
         return unescape(visitor.get(unescape(address)).text)
 
     with worker_with_ten_jobs(cluster, "mail") as worker:

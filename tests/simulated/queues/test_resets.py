@@ -131,7 +131,7 @@ def test_deletions_count_jobs_and_dead_letters_or_say_that_they_could_not():
         assert "200 unfinished jobs of" in (await affected_jobs.topic_deletion_warnings(cluster, ["t"]))[0]
         dropped, repeated = await affected_jobs.group_deletion_warnings(cluster, ["q"])
         assert "200 unfinished jobs and 3 dead letters" in dropped and "200 finished jobs again" in repeated
-        assert await affected_jobs.letters_to_discard(cluster, "q", 1) == "up to 1 dead letter"
+        assert await affected_jobs.letters_to_discard(cluster, "q", 1) == "1 dead letter"
         world.cluster.brokers[1].kill()
         assert "could not be counted" in (await affected_jobs.record_deletion_warnings(cluster, before))[0]
 

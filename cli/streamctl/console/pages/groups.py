@@ -38,6 +38,7 @@ from streamctl.reports.groups import (
     lag_table,
     members_table,
     state_text,
+    unit_of,
 )
 from streamctl.reports.share_groups import queues_table
 from streamctl.selection.offset_grammar import OffsetRange, refuse_misread_time
@@ -57,6 +58,7 @@ async def groups(visit: Visit) -> Values:
         "count": len(found),
         "falling_behind": sum(each.is_falling_behind for each in found),
         "lag": sum(each.lag or 0 for each in found),
+        "is_bound": any(each.is_bound for each in found),
         "groups": visit.listing(groups_grid(matching, visit.console.sampler.history)),
     }
 
@@ -69,7 +71,7 @@ async def group(visit: Visit) -> Values:
     lines = {} if summary is None else {"lag": [(LAG, name)]}
     chart = history_chart(visit.console.sampler.history, visit.text("span"), "Lag", f"{view.lag:,}", lines)
     if summary is not None and summary.lag is not None:
-        summary = replace(summary, lag=view.lag, members=len(view.info.members))
+        summary = replace(summary, lag=view.lag, is_bound=view.is_bound, members=len(view.info.members))
     return {
         "name": name,
         "state": state_text(view.info.state),
@@ -116,7 +118,9 @@ async def plan(visit: Visit) -> Response:
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "shown": shown,
         "plan": msgspec.json.encode(planned).decode(),
-        "lag": sum(each.end - each.after for each in planned) + sum(each.lag or 0 for each in others),
+        "lag": sum(each.lag for each in planned) + sum(each.lag or 0 for each in others) + view.redriven,
+        "is_bound": any(each.is_bound for each in planned) or any(each.is_bound for each in others),
+        "unit": unit_of(view.info),
         "other_lag": sum(each.lag or 0 for each in others),
         "is_lag_known": all(each.lag is not None for each in others),
     }

@@ -186,9 +186,9 @@ async def redrive(visit: Visit) -> Done:
 
 @section.route("GET", "/queue/losses")
 async def losses(visit: Visit) -> Response:
-    """Count the dead letters that would be discarded."""
-    letters = await letters_to_discard(visit.cluster, visit.required("name"), visit.required_number("until"))
-    warnings = [f"This discards {letters}."]
+    """Count the dead letters that would be discarded or, with `redrive`, redriven."""
+    letters = await letters_to_discard(visit.cluster, visit.required("name"), visit.number("until"))
+    warnings = [f"This {'redrives' if visit.text('redrive') else 'discards'} {letters}."]
     return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import msgspec
 from starlette.responses import HTMLResponse, Response
@@ -120,7 +121,7 @@ async def produce(visit: Visit) -> Done:
     value = None if is_tombstone else await encode("value")
     partition, count = visit.number("partition"), len((await visit.cluster.topic(visit.topic)).partitions)
     schema = await _schema(visit, "value", value, typed["value"].encode())
-    message, page_url = await _send(visit, visit.topic, key, value, headers, partition=partition)
+    message, _ = await _send(visit, visit.topic, key, value, headers, partition=partition)
     if schema:
         message += f" Its schema is {schema.text}."
     if is_tombstone and partition is None and count > 1:
@@ -128,7 +129,7 @@ async def produce(visit: Visit) -> Done:
             " A tombstone deletes its key only in that partition, and clients such as confluent-kafka choose "
             "another. To be sure, open the record and use its Tombstone button."
         )
-    return Done(message, page_url)
+    return Done(message, topic_url(visit.topic))  # A filter might hide the new record.
 
 
 async def _record_facts(visit: Visit) -> Facts:
@@ -258,9 +259,17 @@ async def _send(
             stored = await (await producer.send(topic, value, key=key, headers=headers, partition=partition))
     except AuthorizationFailedError as error:  # Its message need not name the topic.
         raise DeniedError(f"sending to topic '{topic}' needs `write` on it: {error.message}") from error
-    return Done(
-        f"Sent a record to partition {stored.partition}, at offset {stored.offset}.", topic_url(topic)
-    )
+    search = _search_url(visit)
+    elsewhere = f" of {topic}" if search and topic != visit.topic else ""
+    message = f"Sent a record to partition {stored.partition}{elsewhere}, at offset {stored.offset}."
+    return Done(message, search or topic_url(topic))
+
+
+def _search_url(visit: Visit) -> str:
+    """Return the search of this topic from which the user has sent the form, or "" if there is none."""
+    page, records = urlsplit(visit.request.headers.get("hx-current-url", "")), topic_url(visit.topic)
+    is_search = page.query and page.path == visit.console.options.root + records
+    return f"{records}?{urlencode(parse_qsl(page.query))}" if is_search else ""
 
 
 async def _record_and_facts(visit: Visit) -> tuple[Record, Facts]:

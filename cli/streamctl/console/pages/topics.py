@@ -149,7 +149,7 @@ async def create(visit: Visit) -> Done:
         name,
         partitions=counts[0] or 0,
         replication_factor=counts[1] or 0,
-        settings=dict(visit.pairs("settings")),
+        settings={setting: value.strip() for setting, value in visit.pairs("settings")},
     )
     return Done(f"Created topic {name}.", topic_url(name))
 

@@ -97,6 +97,10 @@ function showFailure(target, text) {
 document.addEventListener("input", ({ target }) => {
   abandonPreviews(target.closest("dialog"));
   target.closest("dialog")?.querySelector(".answer")?.replaceChildren(); // An earlier preview no longer applies.
+  if (target.closest("#check")) {
+    htmx.trigger(target.form, "htmx:abort");
+    $("#decision").replaceChildren();
+  }
   if (!target.matches("[data-filter]")) return;
   setParameter("page", "");
   setParameter("q", target.value);
@@ -265,9 +269,9 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
   drawCharts();
 });
 
-// A tall dialog would hide its answer below the window's edge.
+// A tall dialog would hide its answer below the window's edge, and a long page its refusal above it.
 new MutationObserver((changes) => {
-  changes.find(({ target }) => target.matches(".answer:not(:empty)"))?.target.scrollIntoView({ block: "nearest" });
+  changes.find(({ target }) => target.matches(":is(.answer, #failure):not(:empty)"))?.target.scrollIntoView({ block: "nearest" });
 }).observe(document.body, { childList: true, subtree: true });
 
 // --- Streams: lines of JSON, each with HTML for one element ---
