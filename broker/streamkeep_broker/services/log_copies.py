@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,6 +12,7 @@ from streamkeep_broker.log.background.scrubber import FoundDamage
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.mending.copies import CopyReader, quarantined_logs, quarantined_state
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_common.errors import StorageFailedError, StreamkeepError, UnavailableError, to_proto
 from streamkeep_common.seams import CallInfo, Clock
@@ -41,9 +43,15 @@ class _Scan:
 
 
 class LogCopiesService:
-    """Serves the intact batches of this broker's copies of a partition, and verifies its logs."""
+    """Serves the intact batches of this broker's copies of a partition, and verifies its logs.
 
-    def __init__(self, *, partitions: Partitions, logs: LogManager, clock: Clock) -> None:
+    `on_whole` is called before a follower is told that a replica's log is whole.
+    """
+
+    def __init__(
+        self, *, partitions: Partitions, logs: LogManager, clock: Clock, on_whole: Callable[[Partition], None]
+    ) -> None:
+        self._on_whole = on_whole
         self._partitions = partitions
         self._logs = logs
         self._clock = clock
@@ -99,9 +107,10 @@ class LogCopiesService:
     async def check_log(self, request: CheckLogRequest, _call: CallInfo) -> CheckLogResponse:
         """Verify all checksums of the replica's log, and answer once that is done."""
         try:
-            log = self._partitions.find(request.topic_id, request.partition).log
+            partition = self._partitions.find(request.topic_id, request.partition)
         except StreamkeepError as error:
             return CheckLogResponse(damage=error.message)
+        log = partition.log
         if log.defects:
             return CheckLogResponse(damage=str(log.defects[0]))
         scan = self._scan_of(log)
@@ -112,6 +121,7 @@ class LogCopiesService:
         is_whole = scan.task.done() and scan.valid_until_s < float("inf")
         if is_whole and self._scans.get(log) is scan:
             del self._scans[log]
+            self._on_whole(partition)
         return CheckLogResponse(is_whole=is_whole)
 
     def _scan_of(self, log: PartitionLog) -> _Scan:

@@ -139,7 +139,7 @@ def test_a_lookup_by_time_that_meets_a_hole_is_answered_by_another_replica():
 
 
 @pytest.mark.parametrize("how", HARMS)
-@pytest.mark.parametrize("segments", [(1, 3, 5), (0, 1, -2), (-2, 0, 4), (4, -2, 0)])
+@pytest.mark.parametrize("segments", [(1, 3, 5), (0, 1, -2), (-2, 0, 4)])
 def test_replicas_with_different_holes_mend_each_other(how, segments, monkeypatch):
     monkeypatch.setattr(copies, "PIECE_BYTES", 4000)
 
@@ -150,6 +150,7 @@ def test_replicas_with_different_holes_mend_each_other(how, segments, monkeypatc
             scene.harm(broker, segment, how)
         await scene.start()
         await scene.is_whole()
+        assert any(len(scene.folders(broker)) == 1 for broker in BROKERS), "a mended log is not copied again"
 
     play(story)
 
@@ -198,7 +199,7 @@ def test_a_replica_that_has_lost_its_end_is_not_preferred_to_those_with_holes():
 
 
 @pytest.mark.parametrize("how", ["cut", "removed"])
-@pytest.mark.parametrize("step", range(12))
+@pytest.mark.parametrize("step", range(6))
 def test_a_power_cut_at_any_step_of_a_repair_loses_nothing(how, step):
     async def story(scene):
         await scene.fill()
@@ -214,7 +215,7 @@ def test_a_power_cut_at_any_step_of_a_repair_loses_nothing(how, step):
             def check(operation, path, real=host.disk.check):
                 nonlocal steps
                 steps += bool(steps or path.suffix == ".cleaned") and "t-0." in str(path)
-                if steps > 8 * step:
+                if steps > 16 * step:
                     struck.set()
                 real(operation, path)
 

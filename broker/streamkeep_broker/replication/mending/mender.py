@@ -67,6 +67,22 @@ class Mender:
             self._cases[partition] = _Case(image, HoleFiller(partition.log, self.logs, self.read_copy))
             self._tasks[partition] = run_watched(self._look_after(partition), self.on_failure)
 
+    def found_whole(self, partition: Partition) -> None:
+        """End the repair of a replica that had holes, because a scan has found none.
+
+        This must come before any follower copies the log. The coordinator would otherwise take the leader
+        out of the ISR for its old damage, as soon as that follower has joined.
+        """
+        case, log = self._cases.get(partition), partition.log
+        self.lost.discard(log)
+        lacks_uploads = partition.tier is not None and partition.tier.gap
+        if case is None or not case.had_holes or log.defects or log.is_suspended or lacks_uploads:
+            return
+        _logger.warning("replica %s is whole again", log.name)
+        case.had_holes, case.surveyed, case.filler.damaged = False, -1, []
+        self.reports.repaired(partition)
+        self.reconsider(log.key)
+
     async def stop(self) -> None:
         """Cancel all work. Recovery removes or completes what it leaves."""
         await cancel_and_wait(*self._tasks.values())
@@ -131,20 +147,14 @@ class Mender:
 
     async def _survey(self, partition: Partition, case: _Case, trouble: ReplicaTrouble) -> None:
         """Look for holes. If there were some and none is left, the replica is no longer damaged."""
-        log, findings = partition.log, trouble.findings
+        findings = trouble.findings
         await case.filler.survey()
         if case.filler.damaged:
             case.had_holes = True
             return
         case.surveyed = findings
-        self.lost.discard(log)
-        lacks_uploads = partition.tier is not None and partition.tier.gap
-        is_whole = not (log.defects or log.is_suspended or lacks_uploads) and findings == trouble.findings
-        if case.had_holes and is_whole:
-            _logger.warning("replica %s is whole again", log.name)
-            case.had_holes, case.surveyed = False, -1
-            self.reports.repaired(partition)
-            self.reconsider(log.key)
+        if findings == trouble.findings:
+            self.found_whole(partition)
 
 
 def _complain(case: _Case, complaint: str) -> None:
