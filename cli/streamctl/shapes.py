@@ -301,7 +301,10 @@ _CONNECT_SHAPES: dict[str, Shape] = {
 }
 _QUEUE: Mapping[str, Shape] = {
     **dict.fromkeys(("queue", "topic", "state"), "text"),
-    **dict.fromkeys(("workers", "backlog", "leased", "waiting", "blocked", "dead"), "number"),
+    "workers": "number",
+    "backlog": "number?",
+    **dict.fromkeys(("leased", "waiting", "blocked"), "number"),
+    "dead": "number?",
 }
 _QUEUE_JOB: Shape = {
     **dict.fromkeys(("partition", "offset", "failures", "losses", "blocked"), "number"),
@@ -584,7 +587,7 @@ SHAPES: Mapping[str, Shape] = {
         "type": "text?",
         "assignor": "text",
         "group_epoch": "number",
-        "lag": "number",
+        "lag": "number?",
         "members": [_GROUP_MEMBER],
         "queues": [
             {
@@ -610,7 +613,7 @@ SHAPES: Mapping[str, Shape] = {
     **_CONNECT_SHAPES,
     "group explain": {
         "group": "text",
-        "lag": "number",
+        "lag": "number?",
         "causes": [{"kind": "text", "name": "text", "problem": "text"}],
     },
     "group reset": [

@@ -33,13 +33,14 @@ class Running(NamedTuple):
 
 
 @contextmanager
-def running_console(bootstrap, tls=None, credentials=None, **options):
+def running_console(bootstrap, tls=None, credentials=None, request_timeout_ms=None, **options):
     started, stop = Future(), Future()
 
     async def serve():
         chosen = ConsoleOptions("test", bootstrap, ClientSecurity(tls, credentials), port=0, **options)
-        async with Client(bootstrap, tls=tls, credentials=credentials) as client:
-            cluster = Cluster(client, Admin(client), print)
+        timeout = {} if request_timeout_ms is None else {"request_timeout_ms": request_timeout_ms}
+        async with Client(bootstrap, tls=tls, credentials=credentials, **timeout) as client:
+            cluster = Cluster(client, Admin(client, **timeout), print)
             async with serving(cluster, chosen, lambda _link: None) as console:
                 started.set_result(Running(console, asyncio.get_running_loop()))
                 await asyncio.wrap_future(stop)

@@ -34,11 +34,12 @@ def list_(invocation: Invocation, /, *, queue: str | None, watch_s: float | None
     A tick is `missed` once no worker has enqueued it for two minutes. The next worker still enqueues it.
     """
     from streamctl.reports import schedules as reports
-    from streamctl.reports.listings import readable_queues
+    from streamctl.reports.listings import readable_queues, warn_if_none_visible
 
     async def query(cluster: Cluster) -> list[reports.ScheduleView]:
         if queue is None:
             queues, topics = await readable_queues(cluster), await reports.visible_topics(cluster)
+            await warn_if_none_visible(cluster, queues, "Queues and their schedules")
             return await reports.readable_schedules(cluster, queues, topics)
         if not (found := await reports.schedules_of(cluster, queue)):
             await cluster.admin.describe_queue(queue)  # Raises if the name is wrong.

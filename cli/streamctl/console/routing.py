@@ -59,10 +59,11 @@ class Update(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """Why the cluster cannot be reached, and the age of the cached data that the page shows, if any."""
+    """Why the console cannot read the cluster, and the age of its last snapshot, if it has one."""
 
     reason: str
     age_s: float | None
+    is_refused: bool
 
 
 Handler = Callable[[Visit], Awaitable[Response]]
@@ -194,30 +195,13 @@ def redirect(visit: Visit, url: str) -> Response:
 def sampler_outage(visit: Visit) -> Outage | None:
     sampler = visit.console.sampler
     age_s = None if sampler.snapshot is None else visit.now_s - sampler.snapshot.time_s
-    return Outage(sampler.error, age_s) if sampler.error else None
+    return Outage(sampler.error, age_s, sampler.is_refused) if sampler.error else None
 
 
 async def _show(visit: Visit, template: str, view: View) -> Response:
-    """Render a page with the values that `view` returns.
-
-    If the cluster is unreachable, the values from this session's last visit to the page are used instead.
-    """
-    key, outage = visit.here(), sampler_outage(visit)
-    last = visit.session.last_pages.get(key)
-    if outage is None or last is None:
-        try:
-            values = await asyncio.wait_for(view(visit), PAGE_TIMEOUT_S)
-        except FAILURES as error:
-            status, reason = describe_failure(error)
-            if status != 503 or last is None:
-                raise
-            outage = Outage(reason, None)
-        else:
-            if outage is None:
-                visit.session.last_pages.put(key, (visit.now_s, values))
-            return _page(visit, template, {**values, "outage": outage})
-    age_s = max(visit.now_s - last[0], outage.age_s or 0)
-    return _page(visit, template, {**last[1], "outage": Outage(outage.reason, age_s)})
+    """Render a page with the values that `view` returns."""
+    values = await asyncio.wait_for(view(visit), PAGE_TIMEOUT_S)
+    return _page(visit, template, {**values, "outage": sampler_outage(visit)})
 
 
 def _page(visit: Visit, template: str, values: Values, status: int = 200) -> Response:

@@ -8,7 +8,15 @@ from contextlib import suppress
 from dataclasses import replace
 
 from streamctl.cluster import Cluster
-from streamctl.console.snapshot import MIN_INTERVAL_S, Reading, Snapshot, Summarizer
+from streamctl.console.snapshot import (
+    ALL_GROUPS,
+    ALL_TOPICS,
+    MIN_INTERVAL_S,
+    THE_CLUSTER,
+    Reading,
+    Snapshot,
+    Summarizer,
+)
 from streamctl.errors import error_text
 from streamctl.reports.collecting_sinks import is_collecting
 from streamctl.reports.group_health import BEHIND_MS, Commits, lag_of, obstacle_of
@@ -23,14 +31,17 @@ from streamctl.reports.groups import (
     without_share_queues,
 )
 from streamctl.reports.health import ClusterState, broker_loads, leader_replicas
+from streamctl.reports.listings import readable_groups
 from streamctl.reports.problems import passing
 from streamctl.reports.queues import describe_queues
 from streamctl.reports.tier import read_tier
 from streamctl.reports.unseen import unseen_problems
 from streamkeep import AtTime, StreamkeepError, TopicPartition
+from streamkeep._topics.hidden_topics import hides_topics
 from streamkeep.admin.share_groups import is_share_group
-from streamkeep.errors import AuthorizationFailedError
+from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.queues import PROTOCOL_TYPE
+from streamkeep_common.topics import is_internal
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, GroupListing
 from streamkeep_proto.v1.queues_pb2 import QueueInfo
@@ -49,7 +60,8 @@ _REFRESH_TIMEOUT_S = 3.0
 class Sampler:
     """Polls the cluster's state to keep `snapshot` and `history` up to date.
 
-    `error` says why the latest poll failed, or is empty.
+    `error` says why the latest poll failed, or is empty. `is_refused` says whether the cluster was reached
+    then, and refused the console's own account.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -61,6 +73,7 @@ class Sampler:
         self.history = self._summarizer.history
         self.snapshot: Snapshot | None = None
         self.error = ""
+        self.is_refused = False
 
     async def run(self) -> None:
         """Poll the cluster repeatedly until cancelled.
@@ -94,6 +107,7 @@ class Sampler:
         except StreamkeepError as error:
             self._summarizer.interrupt()
             self.error = error.message or error_text(error)
+            self.is_refused = isinstance(error, AuthenticationFailedError | AuthorizationFailedError)
 
 
 async def _read(cluster: Cluster) -> Reading:
@@ -113,21 +127,38 @@ async def _read(cluster: Cluster) -> Reading:
         cluster, described, quorum, topics, responding if quorum.cluster_id else []
     )
     state = ClusterState(quorum, described.brokers, topics, dirs, loads, tier, unseen)
-    reading = Reading(cluster.client.clock.now_ms() / 1_000, state, leader_replicas(state))
+    denied = await _denied(cluster, state, described.partitions)
+    reading = Reading(cluster.client.clock.now_ms() / 1_000, state, leader_replicas(state), denied=denied)
+    return await _with_readable_groups(cluster, reading)
+
+
+async def _denied(cluster: Cluster, state: ClusterState, partitions: int) -> list[str]:
+    """Return what the console's account may not describe. The cluster has counted `partitions`."""
+    if not state.quorum.cluster_id:  # Its counts then leave out what is hidden.
+        return [THE_CLUSTER]
+    has_fewer = sum(len(each.partitions) for each in state.topics) < partitions
+    # The second look rules out a topic that was deleted between the two answers.
+    return [ALL_TOPICS] if has_fewer and await hides_topics(cluster.admin) else []
+
+
+async def _with_readable_groups(cluster: Cluster, reading: Reading) -> Reading:
+    gaps: list[StreamkeepError] = []
     try:
-        return await _with_groups(cluster, reading)
+        reading = await _with_groups(replace(cluster, on_gap=gaps.append), reading)
     except StreamkeepError as error:
-        return replace(reading, groups_error=error.message or str(error))
+        gaps.append(error)
+    return replace(reading, groups_error=gaps[0].message or str(gaps[0])) if gaps else reading
 
 
 async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     admin = cluster.admin
-    listed = await admin.list_groups()
+    listed = await readable_groups(cluster)
     if not listed:
         return reading
     running = [each.group for each in listed if each.members]
     infos = (await admin.describe_groups(running)).succeeded if running else {}
-    commits = (await admin.list_group_offsets([each.group for each in listed])).succeeded
+    offsets = await admin.list_group_offsets([each.group for each in listed])
+    listed, commits = _still_there(listed, offsets.failed), offsets.succeeded
     described = await describe_queues(
         cluster, [it.group for it in listed if it.protocol_type == PROTOCOL_TYPE]
     )
@@ -137,18 +168,48 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
         _view(
             infos.get(each.group)
             or GroupInfo(group=each.group, state=each.state, protocol_type=each.protocol_type),
-            offsets,
+            commits.get(each.group, {}),
             queues.get(each.group, ()),
             topics,
             reading,
         )
         for each in without_share_queues(listed)
-        if (offsets := commits.get(each.group)) is not None
     ]
     views = await _without_trailing_markers(cluster, views, reading)
     views = [_in_jobs(each, queues.get(each.info.group)) for each in views]
-    overdue = await _overdue(cluster, views, commits, {each.queue: each for each in described})
-    return replace(reading, groups=views, overdue=overdue, queues=described)
+    reading = _with_unmeasured(replace(reading, groups=views, queues=described), listed, offsets.failed)
+    measured = [each for each in views if each.info.group not in reading.unmeasured]
+    overdue = await _overdue(cluster, measured, commits, {each.queue: each for each in described})
+    return replace(reading, overdue=overdue)
+
+
+def _still_there(listed: Sequence[GroupListing], failed: Mapping[str, StreamkeepError]) -> list[GroupListing]:
+    return [each for each in listed if not isinstance(failed.get(each.group), UnknownGroupError)]
+
+
+def _left_before_a_commit(group: GroupListing) -> list[str]:
+    """Return the topics in which no offset shows what waits for a stopped group.
+
+    Links and Connect's workers subscribe to an internal topic only to form a group.
+    """
+    return [each for each in group.uncommitted_topics if not (group.members or is_internal(each))]
+
+
+def _with_unmeasured(
+    reading: Reading, listed: Sequence[GroupListing], failed: Mapping[str, StreamkeepError]
+) -> Reading:
+    """Mark the groups whose views may lack partitions. `failed` has those whose offsets were not read."""
+    by_name, unmeasured = {each.group: each for each in listed}, {}
+    for view in reading.groups:
+        listing, topics = by_name[view.info.group], {each.topic for each in view.partitions}
+        has_not_begun = not topics.issuperset(_left_before_a_commit(listing))
+        may_be_hidden = not topics and bool(reading.denied)
+        is_undescribed = bool(listing.members) and not view.info.members
+        if listing.group in failed or has_not_begun or may_be_hidden or is_undescribed:
+            unmeasured[listing.group] = listing.members
+    is_denied = any(isinstance(each, AuthorizationFailedError) for each in failed.values())
+    denied = [*reading.denied, ALL_GROUPS] if is_denied else reading.denied
+    return replace(reading, unmeasured=unmeasured, denied=denied)
 
 
 def _in_jobs(view: GroupView, queues: Sequence[QueueInfo] | None) -> GroupView:

@@ -8,7 +8,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from streamctl.cluster import Cluster
 from streamctl.console.snapshot import Scope
@@ -88,8 +88,6 @@ class Session:
     """The time of the cluster snapshot for which `scope`, the things that this user may see, was computed."""
     workloads: tuple[float, list[Problem], list[str]] | None = None
     """The time of a snapshot, the workloads' problems that this user may see, and what was not checked."""
-    last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
-    """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 
     @property
     def identity(self) -> Identity:

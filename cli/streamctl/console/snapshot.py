@@ -18,6 +18,7 @@ from streamctl.reports.groups import GroupView, state_text, unit_of
 from streamctl.reports.health import ClusterState, held_back, problems
 from streamctl.reports.problems import Problem
 from streamctl.reports.queue_pace import pace_state
+from streamctl.reports.unknown import UNKNOWN
 from streamctl.reports.unseen import hidden_offline
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
@@ -34,6 +35,7 @@ MAX_INTERVAL_S = 90.0
 """If two polls of the cluster are further apart than this, the rate charts show a gap."""
 TREND_S = 30.0
 """A group's rates are averaged over this long, because its offsets advance only when it commits."""
+THE_CLUSTER, ALL_TOPICS, ALL_GROUPS = "the cluster", "all topics", "all groups"
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +44,8 @@ class Reading:
 
     `leaders` has the leader replica's state for each partition whose leader responded. `overdue` has the
     groups with unread records that are older than a minute, each with the reason why it is stuck, if it is.
-    `groups_error` says why the groups and queues could not be read.
+    `groups_error` says why some or all groups and queues could not be read. `unmeasured` has the groups whose
+    lag is unknown whatever their partitions show, each with its number of members.
     """
 
     time_s: float
@@ -52,6 +55,9 @@ class Reading:
     overdue: Mapping[str, str] = field(default_factory=dict)
     groups_error: str = ""
     queues: Sequence[QueueInfo] = ()
+    unmeasured: Mapping[str, int] = field(default_factory=dict)
+    denied: Sequence[str] = ()
+    """What the console's own account may not describe, such as ALL_TOPICS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +72,7 @@ class TopicSummary:
     replicas: int
     records: int | None
     size_bytes: int | None
-    disk_bytes: int
+    disk_bytes: int | None
     rate: float | None
     is_internal: bool
     is_moving: bool
@@ -74,7 +80,7 @@ class TopicSummary:
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """A group's totals. `lag` is None if the leader of one of its partitions did not respond."""
+    """A group's totals. `lag` is None if its offsets, or those of one of its partitions, are unknown."""
 
     name: str
     state: str
@@ -112,6 +118,12 @@ class GroupSummary:
             is_partial=True,
         )
 
+    def unread(self) -> GroupSummary:
+        """Return what can still be said of a group that the latest poll has not read."""
+        return replace(
+            self, state=UNKNOWN, lag=None, rates=None, is_overdue=False, obstacle="", pace_state=""
+        )
+
     @property
     def is_falling_behind(self) -> bool:
         """Whether the group has members and unread records older than a minute, and is stuck or loses ground.
@@ -134,6 +146,8 @@ class Scope:
     topics: Collection[str] = ()
     groups: Collection[str] = ()
     cluster: bool = False
+    groups_error: str = ""
+    """Why `groups` may lack some that the user may describe."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +166,35 @@ class Snapshot:
     problems: Sequence[Problem] = ()
     held_back: Sequence[TopicPartition] = ()
     tier: TierStatus | None = None
+    groups_error: str = ""
+    """Why groups may be missing, apart from ACLs."""
+    denied: Sequence[str] = ()
+    """What the console's own account may not describe."""
+    hides_topics: bool = False
+    """Whether ACLs may hide topics, from the console or from the user."""
+    is_stale: bool = False
+
+    @property
+    def hides_groups(self) -> bool:
+        """Whether ACLs may hide groups. Whoever may describe the cluster can list them all."""
+        return not self.quorum.cluster_id
+
+    @property
+    def lacks_topics(self) -> bool:
+        return self.hides_topics or self.is_stale
+
+    @property
+    def lacks_groups(self) -> bool:
+        return self.hides_groups or bool(self.groups_error) or self.is_stale
+
+    def stale(self) -> Snapshot:
+        """Return the snapshot with its names, but without the figures that may have changed since."""
+        topics = {
+            name: replace(each, records=None, size_bytes=None, disk_bytes=None, rate=None)
+            for name, each in self.topics.items()
+        }
+        groups = {name: each.unread() for name, each in self.groups.items()}
+        return replace(self, topics=topics, groups=groups, log_dirs={}, is_stale=True)
 
     def within(self, scope: Scope) -> Snapshot:
         """Return the snapshot without the parts outside a user's `scope`. Brokers are always kept."""
@@ -161,11 +204,23 @@ class Snapshot:
             self.quorum if scope.cluster else DescribeQuorumResponse(),
             self.log_dirs if scope.cluster else {},
             {name: topic for name, topic in self.topics.items() if name in scope.topics},
-            {name: group.within(scope.topics) for name, group in self.groups.items() if name in scope.groups},
+            self._groups_within(scope),
             self._problems_within(scope),
             [each for each in self.held_back if each.topic in scope.topics],
             _tier_within(self.tier, scope),
+            self.groups_error or scope.groups_error,
+            self.denied,
+            self.hides_topics or not scope.cluster or any(each not in scope.topics for each in self.topics),
         )
+
+    def _groups_within(self, scope: Scope) -> dict[str, GroupSummary]:
+        groups = {
+            name: each.within(scope.topics) for name, each in self.groups.items() if name in scope.groups
+        }
+        if self.hides_topics and any(each not in self.topics for each in scope.topics):
+            # Any group may read one of the topics that the user sees and the console does not.
+            return {name: replace(each, lag=None, rates=None) for name, each in groups.items()}
+        return groups
 
     def _problems_within(self, scope: Scope) -> list[Problem]:
         seen = [each.as_seen_with(topics=scope.topics, cluster=scope.cluster) for each in self.problems]
@@ -223,6 +278,9 @@ class Summarizer:
             [*problems(state), *unread],
             held_back(reading.leaders),
             state.tier if isinstance(state.tier, TierStatus) else None,
+            reading.groups_error,
+            reading.denied,
+            hides_topics=THE_CLUSTER in reading.denied or ALL_TOPICS in reading.denied,
         )
         if is_due:
             self._record(reading, since_s)
@@ -248,12 +306,15 @@ class Summarizer:
         return rates
 
     def _groups(self, reading: Reading) -> dict[str, GroupSummary]:
-        if reading.groups_error:
-            return {name: replace(each, lag=None, rates=None) for name, each in self._latest.groups.items()}
+        """If the listing is incomplete, a group that is missing from it may well exist, and so stays."""
+        earlier = self._latest.groups if reading.groups_error else {}
+        return {name: each.unread() for name, each in earlier.items()} | self._read_groups(reading)
+
+    def _read_groups(self, reading: Reading) -> dict[str, GroupSummary]:
         progress = {
             view.info.group: (sum(each.end or 0 for each in view.partitions), view.lag)
             for view in reading.groups
-            if all(each.lag is not None for each in view.partitions)
+            if view.is_measured and view.info.group not in reading.unmeasured
         }
         self._progress.append((reading.time_s, progress))
         while len(self._progress) > 1 and reading.time_s - self._progress[1][0] >= TREND_S:
@@ -263,7 +324,7 @@ class Summarizer:
             view.info.group: GroupSummary(
                 view.info.group,
                 state_text(view.info.state),
-                len(view.info.members),
+                reading.unmeasured.get(view.info.group, len(view.info.members)),
                 sorted({each.topic for each in view.partitions}),
                 view.lag if view.info.group in progress else None,
                 self._group_rates(view.info.group),
@@ -303,11 +364,7 @@ def _lag_by_topic(view: GroupView) -> Counter[str]:
 
 
 def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSummary]:
-    disk_bytes: Counter[str] = Counter()
-    for dirs in reading.state.dirs.values():
-        for log_dir in () if isinstance(dirs, StreamkeepError) else dirs:
-            for replica in log_dir.replicas:
-                disk_bytes[replica.topic] += replica.size_bytes
+    disk_bytes = _disk_bytes(reading.state)
     internal = internal_topics({topic.name for topic in reading.state.topics})
 
     tiers = reading.state.tier.partitions if isinstance(reading.state.tier, TierStatus) else ()
@@ -325,12 +382,26 @@ def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSumm
             _offsets_in(topic, leaders) if is_complete else None,
             sum(filter(None, sizes)) if is_complete and None not in sizes else None,
             disk_bytes[topic.name],
-            rates.get(topic.name),
+            rates.get(topic.name) if is_complete else None,
             topic.name in internal,
             any(each.adding_replicas or each.removing_replicas for each in topic.partitions),
         )
 
     return {topic.name: summary(topic) for topic in reading.state.topics}
+
+
+def _disk_bytes(state: ClusterState) -> dict[str, int | None]:
+    """Return the size of each topic's replicas, or None if a broker that has one did not respond."""
+    answers = {broker: dirs for broker, dirs in state.dirs.items() if not isinstance(dirs, StreamkeepError)}
+    sizes: Counter[str] = Counter()
+    for dirs in answers.values():
+        for replica in (each for log_dir in dirs for each in log_dir.replicas):
+            sizes[replica.topic] += replica.size_bytes
+
+    def is_known(topic: TopicInfo) -> bool:
+        return all(answers.keys() >= set(each.replicas) for each in topic.partitions)
+
+    return {topic.name: sizes[topic.name] if is_known(topic) else None for topic in state.topics}
 
 
 def _offsets_in(topic: TopicInfo, leaders: Sequence[LogDirReplica]) -> int:

@@ -6,20 +6,31 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from streamctl.console.charts import sparkline
 from streamctl.console.history import LAG, RATE, History
-from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, rate_text, topic_url, url
-from streamctl.console.rendering import number_text, plural
+from streamctl.console.listing import (
+    MISSING,
+    NOT_KNOWN,
+    Grid,
+    Shown,
+    group_url,
+    links,
+    rate_text,
+    topic_url,
+    url,
+)
+from streamctl.console.rendering import number_text, plural, sentence
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.collecting_sinks import SINK_GROUP_PREFIX
 from streamctl.reports.problems import EVERY, Problem, faults, notices, warnings
 from streamctl.reports.table import Table
 from streamctl.reports.topics import Shortfall
+from streamctl.reports.unknown import UNKNOWN, total_text
 from streamctl.text import seconds_text
 
 _PARTITION_STATES = {
@@ -154,7 +165,7 @@ def _of_sickness(problem: Problem) -> Finding | None:
 def _of_server(problem: Problem) -> Finding:
     if problem.health_kind is kinds.GROUPS_UNCHECKED:
         return Finding(
-            "warn", f"The groups cannot be read: {problem.value('reason').rstrip('.')}.", "/groups", "Groups"
+            "warn", f"Not all groups can be read: {problem.value('reason').rstrip('.')}.", "/groups", "Groups"
         )
     text = problem.problem.rstrip(".")
     if problem.kind == "quorum":
@@ -187,7 +198,7 @@ def _of_partitions(snapshot: Snapshot) -> Iterator[Finding]:
 
 def topic_states(snapshot: Snapshot) -> dict[str, Shown]:
     """Return each topic's STATE cell, which shows its worst partition's state. Worse states sort last."""
-    states = defaultdict(lambda: Shown("ok", 0, tone="good"))
+    states = defaultdict(lambda: NOT_KNOWN if snapshot.is_stale else Shown("ok", 0, tone="good"))
     for rank, (state, (tone, *_)) in enumerate(reversed(_PARTITION_STATES.items()), 1):
         for topic in _topics_with(state, snapshot):
             states[topic] = Shown(state.value, rank, tone=tone)
@@ -207,7 +218,7 @@ def progress_sentence(group: GroupSummary) -> str:
     """Say how far behind a group is, and whether it is catching up."""
     subject = f"Group {group.name}"
     if group.lag is None:
-        return f"The lag of group {group.name} is unknown, because a broker did not respond."
+        return f"The lag of group {group.name} is unknown, because offsets are missing or unreadable."
     amount = ("up to " if group.is_bound else "") + plural(group.lag, group.unit)
     if group.is_partial:
         lag = f"is {amount} behind in the topics that you may describe, and also "
@@ -237,7 +248,7 @@ def _outlook(group: GroupSummary) -> str:
 
 def progress_cell(group: GroupSummary) -> Shown:
     if group.lag is None or group.is_partial:
-        return MISSING
+        return NOT_KNOWN
     return Shown(group.pace_state, tone="idle") if group.pace_state else _progress(group)
 
 
@@ -254,14 +265,41 @@ def _progress(group: GroupSummary) -> Shown:
 
 
 def rate_cell(topic: TopicSummary, history: History) -> Shown:
+    if topic.rate is None:
+        return NOT_KNOWN
     return Shown(
         rate_text(topic.rate), topic.rate or 0, trend=partial(sparkline, history, (RATE, topic.name))
     )
 
 
 def lag_cell(group: GroupSummary, history: History) -> Shown:
+    if group.lag is None or (group.is_partial and not group.topics):
+        return NOT_KNOWN
     trend = None if group.is_partial else partial(sparkline, history, (LAG, group.name))
     return Shown(number_text(group.lag), group.lag or 0, trend=trend)
+
+
+def lag_total(groups: Collection[GroupSummary], snapshot: Snapshot) -> str:
+    """Return the sum of these groups' lags, which is a lower bound if some could not be read."""
+    is_unread = bool(snapshot.groups_error) or snapshot.is_stale
+    is_hidden = any(each.is_partial for each in groups) if groups else snapshot.hides_groups
+    return total_text((each.lag for each in groups), number_text, is_whole=not (is_unread or is_hidden))
+
+
+def missing_groups(snapshot: Snapshot) -> str:
+    """Return why the snapshot may lack groups, or "" if it has them all."""
+    if snapshot.is_stale:
+        return "The groups cannot be read now."
+    if snapshot.groups_error:
+        return sentence(snapshot.groups_error)
+    return "Groups and their lag are left out where ACLs hide them." if snapshot.hides_groups else ""
+
+
+def missing_topics(snapshot: Snapshot) -> str:
+    """Return why the snapshot may lack topics, or "" if it has them all."""
+    if snapshot.is_stale:
+        return "The topics cannot be read now."
+    return "Topics are left out if ACLs hide them." if snapshot.hides_topics else ""
 
 
 def queues_grid(table: Table) -> Grid:
@@ -274,7 +312,12 @@ def groups_grid(groups: Iterable[GroupSummary], history: History) -> Grid:
     """Return one row per group, the furthest behind first."""
     rows = [
         (
-            *(each.name, each.state, each.members, links(each.topics, topic_url)),
+            *(
+                each.name,
+                each.state,
+                UNKNOWN if each.state == UNKNOWN else each.members,
+                links(each.topics, topic_url),
+            ),
             MISSING if each.rates is None else Shown(rate_text(each.rates.out_per_s), each.rates.out_per_s),
             *(lag_cell(each, history), progress_cell(each)),
         )

@@ -21,6 +21,7 @@ from streamctl.console.shares import KeptResults, Slots, Turns
 from streamctl.console.snapshot import Scope, Snapshot
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
+from streamctl.reports.listings import readable_groups
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
 from streamkeep import Admin, Client
@@ -107,6 +108,11 @@ class Visit:
         sees_servers = session.scope_time_s is None or session.scope.cluster
         cluster = session.cluster or self.request.state.cluster
         return replace(cluster, warn=self.notes.append, sees_servers=sees_servers)
+
+    @property
+    def cluster_with_gaps(self) -> Cluster:
+        """Like `cluster`, for a page that lists what can be read. Its `notes` then name the rest."""
+        return replace(self.cluster, on_gap=lambda error: self.note(error.message or str(error)))
 
     @asynccontextmanager
     async def outlasting_token(self) -> AsyncIterator[None]:
@@ -199,23 +205,37 @@ class Visit:
             raise CommandError(
                 sampler.error or "the console is still reading the cluster", ExitCode.UNAVAILABLE
             )
-        if not session.is_personal:
-            return snapshot
-        if session.scope_time_s != snapshot.time_s:
-            session.scope, session.scope_time_s = await self._scope(snapshot), snapshot.time_s
-        return snapshot.within(session.scope)
+        if session.is_personal:
+            if session.scope_time_s != snapshot.time_s:
+                session.scope, session.scope_time_s = await self._scope(snapshot), snapshot.time_s
+            snapshot = snapshot.within(session.scope)
+            self._note_denied(snapshot.denied)
+        return snapshot.stale() if sampler.error else snapshot
+
+    def note(self, text: str) -> None:
+        if text not in self.notes:
+            self.notes.append(text)
+
+    def _note_denied(self, denied: Sequence[str]) -> None:
+        if denied:
+            account, what = self.console.principal, " and ".join(denied)
+            self.note(
+                f"the console's own account, {account}, lacks describe on {what}, so lists and figures may "
+                "be incomplete; give it the role monitor"
+            )
 
     async def _scope(self, snapshot: Snapshot) -> Scope:
         admin = self.cluster.admin
         topics = {topic.name for topic in await admin.list_topics()}
+        gaps: list[StreamkeepError] = []
         try:
-            groups = {group.group for group in await admin.list_groups()}
+            groups = {each.group for each in await readable_groups(replace(self.cluster, on_gap=gaps.append))}
         except AuthenticationFailedError:
             raise
         except StreamkeepError as error:
-            self.notes.append(f"the groups cannot be listed: {error.message}")
+            gaps.append(error)
             groups = set()
-        return Scope(topics, groups, cluster=await self._may_describe_cluster(snapshot))
+        return Scope(topics, groups, await self._may_describe_cluster(snapshot), str(gaps[0]) if gaps else "")
 
     async def _may_describe_cluster(self, snapshot: Snapshot) -> bool:
         """The console asks first if it can, since a denial for each snapshot would fill the audit log."""

@@ -74,9 +74,11 @@ class Diagnosis:
     def summary(self) -> str:
         """Summarize the diagnosis in one sentence."""
         left = ("up to " if self.group.is_bound else "") + counted(self.group.lag, unit_of(self.group.info))
+        if not self.group.is_measured:
+            left = f"an unknown number of {unit_of(self.group.info)}s"
         if self.causes:
             return f"{left.capitalize()} left to read; {counted(len(self.causes), 'problem')} found."
-        if self.group.lag:
+        if self.group.whole_lag != 0:
             return f"No problems found; {left} left to read."
         if self.group.info.HasField("classic") and self.group.info.protocol_type != "consumer":
             return "No problems found."
@@ -86,7 +88,7 @@ class Diagnosis:
         """Return the JSON fields for `group explain`."""
         return {
             "group": self.group.info.group,
-            "lag": self.group.lag,
+            "lag": self.group.whole_lag,
             "causes": [asdict(each) for each in self.causes],
         }
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from streamctl.reports.groups import GroupView
 from streamctl.reports.table import Cell, Table
+from streamctl.reports.unknown import or_unknown
 from streamctl.text import seconds_text
 
 
@@ -68,7 +69,8 @@ def with_rates(table: Table, view: GroupView, rates: dict[tuple[str, int], Rates
         (*row, *_cells(rates.get((each.topic, each.partition)), is_catching_up=is_catching_up))
         for row, each in zip(table.rows, view.partitions, strict=True)
     ]
-    rows.append(("all", None, None, None, None, view.lag, *_cells(total, is_catching_up=is_catching_up)))
+    lag = or_unknown(view.whole_lag)
+    rows.append(("all", None, None, None, None, lag, *_cells(total, is_catching_up=is_catching_up)))
     optional = [*table.optional, "END", "COMMITTED", "IN/S", "OUT/S"]
     return Table((*table.columns, "IN/S", "OUT/S", "CAUGHT UP IN"), rows, optional)
 

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 from streamctl.errors import CommandError, ExitCode, did_you_mean
 from streamctl.reports import share_groups
 from streamctl.reports.denials import warn_of_hidden
-from streamctl.reports.listings import groups_at_hand, readable_groups
+from streamctl.reports.listings import groups_at_hand, readable_groups, warn_if_none_visible
 from streamctl.reports.problems import problems_table
 from streamctl.reports.table import Table
+from streamctl.reports.unknown import or_unknown
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamctl.text import seconds_text
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
@@ -145,6 +146,18 @@ class GroupView:
     def is_bound(self) -> bool:
         return any(each.is_bound for each in self.partitions)
 
+    @property
+    def whole_lag(self) -> int | None:
+        """The total lag, or None if that of any partition is unknown."""
+        return self.lag if self.is_measured else None
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether `lag` covers every partition. Nothing shows those of a group without members or offsets."""
+        return bool(self.partitions or self.info.members) and all(
+            each.lag is not None for each in self.partitions
+        )
+
     def fields(self) -> dict[str, object]:
         return {
             "group": self.info.group,
@@ -255,7 +268,9 @@ async def _describe_share_group(cluster: Cluster, info: GroupInfo) -> GroupView:
 
 async def list_groups(cluster: Cluster) -> list[GroupListing]:
     """List the groups and queues, with each share group in place of its queues."""
-    return without_share_queues(await readable_groups(cluster))
+    listed = await readable_groups(cluster)
+    await warn_if_none_visible(cluster, listed, "Groups")
+    return without_share_queues(listed)
 
 
 def without_share_queues(listed: Sequence[GroupListing]) -> list[GroupListing]:
@@ -349,8 +364,8 @@ def lag_table(view: GroupView) -> Table:
             each.partition,
             None if each.member is None else names[each.member],
             each.committed,
-            each.end,
-            each.lag,
+            or_unknown(each.end),
+            or_unknown(each.lag),
         )
         for each in view.partitions
     ]
@@ -364,7 +379,7 @@ def group_fields(view: GroupView) -> dict[str, object]:
         "type": type_text(view.info.protocol_type, is_classic=view.info.HasField("classic")),
         "assignor": view.info.assignor,
         "group_epoch": view.info.group_epoch,
-        "lag": view.lag,
+        "lag": view.whole_lag,
         "members": [member_fields(member) for member in view.info.members],
         "queues": [share_groups.queue_fields(each) for each in view.queues],
         "configs": [{"name": name, "value": value} for name, value in sorted(view.info.configs.items())],
@@ -385,7 +400,8 @@ def configs_table(view: GroupView) -> Table:
 def group_table(view: GroupView) -> Table:
     """Return a one-row summary of the group."""
     info = view.info
-    row = (info.group, state_text(info.state), info.assignor, info.group_epoch, len(info.members), view.lag)
+    lag = or_unknown(view.whole_lag)
+    row = (info.group, state_text(info.state), info.assignor, info.group_epoch, len(info.members), lag)
     kind = type_text(info.protocol_type, is_classic=info.HasField("classic"))
     columns = ("GROUP", "STATE", "ASSIGNOR", "EPOCH", "MEMBERS", "LAG", "TYPE")
     return Table(columns, [(*row, kind)], optional=["TYPE"])

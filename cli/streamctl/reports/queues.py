@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.denials import first_names
-from streamctl.reports.listings import readable_queues
+from streamctl.reports.listings import readable_queues, warn_if_none_visible
 from streamctl.reports.problems import Problem
 from streamctl.reports.queue_pace import is_limited, pace_fields, pace_notice, rate_of
 from streamctl.reports.table import Alarming, Cell, Table
+from streamctl.reports.unknown import or_unknown
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
 from streamkeep._topics.task_calls import Call
@@ -86,7 +87,9 @@ class FoundQueues(NamedTuple):
 
 
 async def list_queues(cluster: Cluster) -> list[QueueInfo]:
-    return await visible_queues(cluster, await readable_queues(cluster))
+    names = await readable_queues(cluster)
+    await warn_if_none_visible(cluster, names, "Queues")
+    return await visible_queues(cluster, names)
 
 
 async def visible_queues(cluster: Cluster, names: Sequence[str]) -> list[QueueInfo]:
@@ -219,6 +222,8 @@ def summary_fields(info: QueueInfo) -> dict[str, Cell]:
         "state": _state(info),
         "workers": len(info.members),
         **{state: getattr(info, state) for state in STATES},
+        # These two are measured from the ends of partitions, which only their leaders know.
+        **(dict.fromkeys(("backlog", "dead")) if info.is_incomplete else {}),
     }
 
 
@@ -230,7 +235,8 @@ def _state(info: QueueInfo) -> str:
 
 def summary_table(infos: Sequence[QueueInfo]) -> Table:
     columns = ("QUEUE", "TOPIC", "STATE", "WORKERS", *map(str.upper, STATES))
-    return Table(columns, [tuple(summary_fields(info).values()) for info in infos], optional=["TOPIC"])
+    rows = [tuple(map(or_unknown, summary_fields(info).values())) for info in infos]
+    return Table(columns, rows, optional=["TOPIC"])
 
 
 def queue_fields(view: QueueView) -> dict[str, object]:

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 from streamctl.reports import health_kinds as kinds
 from streamctl.reports.blocked_topics import blocked_topic_warnings
 from streamctl.reports.denials import may_be_readable, unread_warnings
+from streamctl.reports.listings import readable_queues
 from streamctl.reports.mirrors import findings
 from streamctl.reports.problems import EVERY, HealthKind, Problem
 from streamctl.reports.queue_pace import pace_notice
-from streamctl.reports.queues import bucket_notice, list_queues
+from streamctl.reports.queues import bucket_notice, visible_queues
 from streamctl.reports.schedules import missed_ticks
 from streamctl.reports.stalled_queues import stall_warnings
 from streamctl.text import counted, seconds_text
@@ -125,7 +126,7 @@ async def _mirrors(cluster: Cluster, state_topics: Sequence[str]) -> list[Proble
 
 async def _queues(cluster: Cluster) -> list[Problem]:
     gaps: list[str] = []
-    queues = await list_queues(replace(cluster, warn=gaps.append))
+    queues = await visible_queues(replace(cluster, warn=gaps.append), await readable_queues(cluster))
     denied = [kinds.CHECK_DENIED["queue"].of(EVERY, reason=each) for each in gaps]
     found = [problem for each in queues for problem in of_queue(each)]
     return [*await stall_warnings(cluster, queues), *found, *denied]

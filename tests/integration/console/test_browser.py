@@ -462,9 +462,9 @@ def test_pages_show_the_age_of_their_data_when_the_cluster_is_gone(page, running
         expect(page.locator("main")).to_contain_text("Nothing is flowing yet")
         servers.close()
         expect(page.locator("#status")).to_contain_text(
-            re.compile(r"cannot be reached\.\s+The data below is .* old")
+            re.compile(r"cannot be reached\.\s+It was last read .* ago")
         )
-        expect(page.locator("main")).to_contain_text("1 broker online")
+        expect(page.locator("main")).to_contain_text("The cluster's health is unknown.")
         page.goto(f"{other.console.link.origin}/access")
         expect(page.locator("h1")).to_have_text("The cluster cannot be reached")
         page.close()

@@ -110,7 +110,7 @@ def test_a_check_that_fails_is_a_problem(cluster, monkeypatch, failure):
         await asyncio.sleep(0)
         raise failure
 
-    monkeypatch.setattr(workloads, "list_queues", fail)
+    monkeypatch.setattr(workloads, "readable_queues", fail)
     exit_code, problems = health(cluster)
     assert exit_code == 10 and problems["queue", "*"].startswith("cannot be checked")
 

@@ -104,7 +104,7 @@ CASES = {
     "POST /connector": Case("admin", "name=idle&verb=pause"),
     "GET /streams": Case(EVERYONE),
     "GET /application": Case("", "name=shop"),
-    "GET /mirrors": Case("nobody reader writer admin"),  # As with connectors.
+    "GET /mirrors": Case(EVERYONE),
     "GET /mirror": Case("admin", "name=dr"),
     "GET /sql": Case(EVERYONE),
     "POST /sql": Case(READERS, form={"q": "select * from shop"}),
@@ -221,7 +221,7 @@ def test_a_live_view_ends_for_a_user_who_may_not_read(running):
 
 def test_a_user_sees_no_totals_or_disks_beyond_their_access(running):
     nobody, admin = log_in(running, "nobody"), log_in(running, "admin")
-    assert "0 topics, 0 groups" in nobody.get("/").text
+    assert "an unknown number of topics, an unknown number of groups" in nobody.get("/").text
     assert "broker-1" in admin.get("/cluster").text
     assert "broker-1" not in nobody.get("/cluster").text
 

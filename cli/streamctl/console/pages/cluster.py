@@ -12,6 +12,7 @@ from streamctl.reports.moves import moves_in_progress, moves_table
 from streamctl.reports.quorum import members_table
 from streamctl.reports.set_aside import SET_ASIDE
 from streamctl.reports.tier import topics_table
+from streamctl.reports.unknown import UNKNOWN
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirState
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo
 
@@ -21,7 +22,7 @@ section = Section("Cluster", "/cluster", "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17
 @section.page("/cluster", "cluster.html")
 async def cluster(visit: Visit) -> Values:
     snapshot = await visit.snapshot()
-    moving = [each.name for each in snapshot.topics.values() if each.is_moving]
+    moving = [each.name for each in snapshot.topics.values() if each.is_moving and not snapshot.is_stale]
     moves = await moves_in_progress(visit.cluster, moving) if moving else []
     return {
         "findings": worst_first(each for each in findings(snapshot) if each.href == section.path),
@@ -33,7 +34,9 @@ async def cluster(visit: Visit) -> Values:
         "last_backup": backup_age_text(snapshot.tier) if snapshot.tier else "",
         "tiered": visit.listing(topics_table(snapshot.tier.partitions if snapshot.tier else ()), "tiered"),
         "moves": visit.listing(moves_table(moves), "moves"),
-        "coordinators": visit.listing(members_table(snapshot.quorum.members), "coordinators"),
+        "coordinators": visit.listing(
+            members_table([] if snapshot.is_stale else snapshot.quorum.members), "coordinators"
+        ),
     }
 
 
@@ -41,7 +44,7 @@ def _brokers(snapshot: Snapshot) -> Grid:
     rows = [
         (
             each.broker_id,
-            _state(each),
+            UNKNOWN if snapshot.is_stale else _state(each),
             *(each.rack, each.address, each.leaders, each.replicas),
         )
         for each in sorted(snapshot.brokers, key=lambda each: (each.rack, each.broker_id))

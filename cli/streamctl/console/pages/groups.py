@@ -13,10 +13,10 @@ from streamctl.console.history import LAG
 from streamctl.console.listing import PAGE_ROWS, Grid, Shown, group_url, listing, topic_url
 from streamctl.console.previews import shown_field
 from streamctl.console.records.positions import typed_position
-from streamctl.console.rendering import plural
+from streamctl.console.rendering import number_text, plural
 from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
-from streamctl.console.summaries import groups_grid, progress_sentence, queues_grid
+from streamctl.console.summaries import groups_grid, lag_total, missing_groups, progress_sentence, queues_grid
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.previews import Facts
@@ -41,6 +41,7 @@ from streamctl.reports.groups import (
     unit_of,
 )
 from streamctl.reports.share_groups import queues_table
+from streamctl.reports.unknown import UNKNOWN, total_text
 from streamctl.selection.offset_grammar import OffsetRange, refuse_misread_time
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
@@ -52,12 +53,14 @@ section = Section("Groups", "/groups", _ICON)
 
 @section.page("/groups", "groups.html")
 async def groups(visit: Visit) -> Values:
-    found, wanted = (await visit.snapshot()).groups.values(), visit.text("q").strip().casefold()
+    snapshot = await visit.snapshot()
+    found, wanted = snapshot.groups.values(), visit.text("q").strip().casefold()
     matching = [each for each in found if wanted in each.name.casefold()]
     return {
         "count": len(found),
         "falling_behind": sum(each.is_falling_behind for each in found),
-        "lag": sum(each.lag or 0 for each in found),
+        "lag": lag_total(found, snapshot),
+        "missing": missing_groups(snapshot),
         "is_bound": any(each.is_bound for each in found),
         "groups": visit.listing(groups_grid(matching, visit.console.sampler.history)),
     }
@@ -68,10 +71,15 @@ async def group(visit: Visit) -> Values:
     name = visit.required("name")
     diagnosis = await diagnose_group(visit.cluster, name)
     view, summary = diagnosis.group, (await visit.snapshot()).groups.get(name)
+    if summary is not None and summary.state == UNKNOWN:  # The user's own answer is newer than the sampler's.
+        summary = None
     lines = {} if summary is None else {"lag": [(LAG, name)]}
-    chart = history_chart(visit.console.sampler.history, visit.text("span"), "Lag", f"{view.lag:,}", lines)
+    # The sampler also knows of topics that the group has left before its first commit.
+    is_whole = summary is None or summary.lag is not None
+    lag = total_text([view.lag], number_text, is_whole=is_whole and view.is_measured)
+    chart = history_chart(visit.console.sampler.history, visit.text("span"), "Lag", lag, lines)
     if summary is not None and summary.lag is not None:
-        summary = replace(summary, lag=view.lag, is_bound=view.is_bound, members=len(view.info.members))
+        summary = replace(summary, lag=view.whole_lag, is_bound=view.is_bound, members=len(view.info.members))
     return {
         "name": name,
         "state": state_text(view.info.state),

@@ -26,7 +26,7 @@ _MAX_FINDINGS = 20
 
 @section.page("/mirrors", "mirrors.html")
 async def mirrors(visit: Visit) -> Values:
-    links = await list_links(visit.cluster)
+    links = await list_links(visit.cluster_with_gaps)
     problems = [
         Finding("bad", f"{each.name}: {problem}", _url(each.name), "Topics")
         for each in links

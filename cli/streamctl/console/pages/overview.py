@@ -17,6 +17,9 @@ from streamctl.console.summaries import (
     findings,
     furthest_behind,
     lag_cell,
+    lag_total,
+    missing_groups,
+    missing_topics,
     progress_cell,
     rate_cell,
     workload_findings,
@@ -24,6 +27,7 @@ from streamctl.console.summaries import (
 )
 from streamctl.console.visit import Visit
 from streamctl.reports.problems import Problem
+from streamctl.reports.unknown import total_text
 from streamctl.reports.workloads import workload_problems
 from streamctl.text import size_text
 
@@ -49,7 +53,9 @@ async def overview(visit: Visit) -> Values:
         "problem_count": sum(each.tone != "idle" for each in found),
         "warning_count": sum(each.is_warning for each in found),
         "notice_count": sum(each.tone == "idle" and not each.is_warning for each in found),
-        "unchecked": unchecked,
+        "unchecked": [each for each in unchecked if each != snapshot.groups_error],
+        "missing_topics": missing_topics(snapshot),
+        "missing_groups": missing_groups(snapshot),
         "brokers": sum(not each.fenced for each in snapshot.brokers),
         "topic_count": len(topics),
         "group_count": len(snapshot.groups),
@@ -66,33 +72,35 @@ async def _workloads(visit: Visit, snapshot: Snapshot) -> tuple[list[Problem], l
     """
     session = visit.session
     if visit.console.sampler.error:  # The page already says that the cluster is unreachable.
-        return ([], []) if session.workloads is None else session.workloads[1:]
+        return [], []
     if session.workloads is None or session.workloads[0] != snapshot.time_s:
         unchecked: list[str] = []
-        cluster = replace(visit.cluster, warn=unchecked.append)
+        cluster = replace(
+            visit.cluster, warn=unchecked.append, on_gap=lambda it: unchecked.append(it.message)
+        )
         found, retention = await asyncio.gather(
             workload_problems(cluster, snapshot.topics, snapshot.held_back, timeout_s=CHECK_S),
             check_retention(cluster, snapshot.topics),
         )
-        session.workloads = snapshot.time_s, [*found, *retention], unchecked
+        session.workloads = snapshot.time_s, [*found, *retention], list(dict.fromkeys(unchecked))
     return session.workloads[1:]
 
 
 def _charts(visit: Visit, snapshot: Snapshot) -> list[Chart]:
     history, span = visit.console.sampler.history, visit.text("span")
     topics, groups = snapshot.topics.values(), furthest_behind(snapshot.groups.values())
-    rates = {each.name: each.rate for each in topics if not each.is_internal and each.rate is not None}
+    is_whole = bool(topics) or not snapshot.lacks_topics
+    rate = total_text((each.rate for each in topics if not each.is_internal), rate_text, is_whole=is_whole)
+    used = total_text((each.disk_bytes for each in topics), size_text, is_whole=is_whole)
     produced = {"all topics": [(RATE, each.name) for each in topics if not each.is_internal]}
     # The lines are in the order of their names, so that their colors do not change with the ranking.
     charted = [each.name for each in groups if not each.is_partial][:_TOP_LINES]
     lags = {name: [(LAG, name)] for name in sorted(charted)}
     disk = {"all replicas": [(DISK, each.name) for each in topics]}
     return [
-        history_chart(history, span, "Records in per second", rate_text(sum(rates.values())), produced),
-        history_chart(history, span, "Consumer lag", f"{sum(each.lag or 0 for each in groups):,}", lags),
-        history_chart(
-            history, span, "Disk used", size_text(sum(each.disk_bytes for each in topics)), disk, unit="bytes"
-        ),
+        history_chart(history, span, "Records in per second", rate, produced),
+        history_chart(history, span, "Consumer lag", lag_total(groups, snapshot), lags),
+        history_chart(history, span, "Disk used", used, disk, unit="bytes"),
     ]
 
 

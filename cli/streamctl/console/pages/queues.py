@@ -39,7 +39,7 @@ section = Section("Queues", "/queues", "M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3")
 
 @section.page("/queues", "queues.html")
 async def queues(visit: Visit) -> Values:
-    found = await reports.list_queues(visit.cluster)
+    found = await reports.list_queues(visit.cluster_with_gaps)
     return {
         "dead": sum(each.dead for each in found),
         "queues": visit.listing(queues_grid(reports.summary_table(found))),

@@ -12,6 +12,7 @@ from starlette.responses import HTMLResponse, Response
 from streamctl.console.listing import Grid, Shown, listing
 from streamctl.console.routing import Section, Update, Values
 from streamctl.console.sessions import new_token
+from streamctl.console.summaries import missing_topics
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
@@ -30,7 +31,8 @@ _NUMERIC_TYPE = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|FLOAT|DOUBLE|D
 @section.page("/sql", "sql.html")
 async def editor(visit: Visit) -> Values:
     _require_sql(visit)
-    topics = [each for each in (await visit.snapshot()).topics.values() if not each.is_internal]
+    snapshot = await visit.snapshot()
+    topics = [each for each in snapshot.topics.values() if not each.is_internal]
     names = [each.name for each in sorted(topics, key=lambda each: (-(each.size_bytes or 0), each.name))]
     chosen = visit.text("topic") or next(iter(names), "")
     example = f"select *\nfrom {_identifier(chosen)}\nlimit 100" if chosen else ""
@@ -39,6 +41,7 @@ async def editor(visit: Visit) -> Values:
         "declared": visit.text("columns"),
         "reads_nulls": visit.text("on_error") == "null",
         "topics": sorted(names[:_MAX_TOPICS]),
+        "missing": missing_topics(snapshot),
         "more_topics": max(0, len(names) - _MAX_TOPICS),
     }
 

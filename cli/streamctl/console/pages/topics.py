@@ -10,12 +10,24 @@ from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.charts import history_chart
 from streamctl.console.history import DISK, RATE
-from streamctl.console.listing import PAGE_ROWS, Grid, group_url, links, listing, rate_text, size, topic_url
+from streamctl.console.listing import (
+    NOT_KNOWN,
+    PAGE_ROWS,
+    Grid,
+    Shown,
+    group_url,
+    links,
+    listing,
+    rate_text,
+    size,
+    topic_url,
+)
 from streamctl.console.previews import shown_field
 from streamctl.console.rendering import plural
 from streamctl.console.retention import check_retention, retention_findings
 from streamctl.console.routing import Done, Section, Values
-from streamctl.console.summaries import groups_grid, rate_cell, topic_states
+from streamctl.console.snapshot import Snapshot
+from streamctl.console.summaries import groups_grid, missing_groups, missing_topics, rate_cell, topic_states
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.previews import Facts
@@ -31,6 +43,7 @@ from streamctl.reports.record_deletions import (
 from streamctl.reports.retention.notices import holders_table
 from streamctl.reports.setting_losses import losses_of_change
 from streamctl.reports.topics import describe_topic, holders_of, partitions_table
+from streamctl.reports.unknown import figure_text, or_unknown, total_text
 from streamctl.selection.offset_grammar import Kind, Position
 from streamctl.text import setting_text, size_text
 from streamkeep.admin.settings import overrides_in, source_name
@@ -54,8 +67,8 @@ async def topics(visit: Visit) -> Values:
     listed = [each for each in snapshot.topics.values() if visit.text("internal") or not each.is_internal]
     rows = [
         (
-            *(each.name, states[each.name], each.partitions, each.replicas, each.records),
-            *(size(each.size_bytes), rate_cell(each, history), links(readers[each.name], group_url)),
+            *(each.name, states[each.name], each.partitions, each.replicas, or_unknown(each.records)),
+            *(size(each.size_bytes), rate_cell(each, history), _readers_cell(readers[each.name], snapshot)),
         )
         for each in sorted(listed, key=lambda each: each.name)
         if wanted.strip().casefold() in each.name.casefold()
@@ -63,13 +76,18 @@ async def topics(visit: Visit) -> Values:
     return {
         "count": len(listed),
         "partitions": sum(each.partitions for each in listed),
-        "size_bytes": sum(each.size_bytes or 0 for each in listed),
-        "unhealthy": sum(states[each.name].tone != "good" for each in listed),
+        "size": total_text((each.size_bytes for each in listed), size_text),
+        "missing": missing_topics(snapshot),
+        "unhealthy": sum(states[each.name].tone in ("warn", "bad") for each in listed),
         "internal": sum(each.is_internal for each in snapshot.topics.values()),
         "topics": visit.listing(
             Grid(_COLUMNS, rows, ("PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "GROUPS"))
         ),
     }
+
+
+def _readers_cell(groups: Sequence[str], snapshot: Snapshot) -> Shown:
+    return NOT_KNOWN if snapshot.lacks_groups and not groups else links(groups, group_url)
 
 
 @section.page("/topics/{topic}/partitions", "topic_partitions.html")
@@ -81,7 +99,9 @@ async def partitions(visit: Visit) -> Values:
         rate, disk = {"all partitions": [(RATE, summary.name)]}, {"all replicas": [(DISK, summary.name)]}
         charts = [
             history_chart(history, span, "Records in per second", rate_text(summary.rate), rate),
-            history_chart(history, span, "Disk used", size_text(summary.disk_bytes), disk, unit="bytes"),
+            history_chart(
+                history, span, "Disk used", figure_text(summary.disk_bytes, size_text), disk, unit="bytes"
+            ),
         ]
     return {
         "summary": summary,
@@ -93,13 +113,14 @@ async def partitions(visit: Visit) -> Values:
 
 @section.page("/topics/{topic}/groups", "topic_groups.html")
 async def groups(visit: Visit) -> Values:
-    holders = await holders_of(visit.cluster, await visit.cluster.topic(visit.topic))
+    holders = await holders_of(visit.cluster_with_gaps, await visit.cluster.topic(visit.topic))
     snapshot = await visit.snapshot()
     readers = [each for each in snapshot.groups.values() if visit.topic in each.topics]
     grid = groups_grid(readers, visit.console.sampler.history)
     return {
         "summary": snapshot.topics.get(visit.topic),
         "groups": visit.listing(grid),
+        "missing": missing_groups(snapshot),
         "holders": visit.listing(holders_table(holders), "holders"),
         "retention": list(retention_findings(await check_retention(visit.cluster, [visit.topic]))),
     }

@@ -8,6 +8,7 @@ from streamctl.console.routing import Done, Section, Values
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.previews import Facts
+from streamctl.reports.listings import warn_if_none_visible
 from streamctl.reports.transactions import open_table, state_text, transactions_table
 from streamkeep.admin.transactions import OpenTransaction
 from streamkeep.errors import AuthorizationFailedError
@@ -21,6 +22,7 @@ async def transactions(visit: Visit) -> Values:
     listed, now_ms = await visit.cluster.admin.list_transactions(), round(visit.now_s * 1_000)
     ongoing = sorted((each for each in listed if _is_open(each)), key=lambda each: each.record.started_ms)
     holding = sorted(await _holding(visit), key=lambda each: each.start_time_ms)
+    await warn_if_none_visible(visit.cluster, ongoing, "Transactions")
     table, held = transactions_table(ongoing, now_ms), open_table(holding, now_ms)
     buttons = [_abort_button(each) for each in ongoing]
     held_buttons = [

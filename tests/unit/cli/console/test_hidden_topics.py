@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamctl.console.listing import MISSING
+from streamctl.console.listing import NOT_KNOWN
 from streamctl.console.snapshot import Reading, Scope, Summarizer
 from streamctl.console.summaries import findings, lag_cell, progress_cell, progress_sentence
 from streamctl.reports.groups import GroupView, PartitionLag
@@ -74,5 +74,5 @@ def test_a_groups_lag_and_progress_tell_nothing_of_hidden_topics(topics, lag):
     assert (group.rates is not None) == is_whole
     assert (lag_cell(group, summarizer.history).trend is not None) == is_whole
     assert group.is_falling_behind == is_whole
-    assert (progress_cell(group) is not MISSING) == is_whole
+    assert (progress_cell(group) is not NOT_KNOWN) == is_whole
     assert ("hidden from you" not in progress_sentence(group)) == is_whole
