@@ -7,10 +7,13 @@ from typing import TYPE_CHECKING
 
 from streamctl.previews import Facts
 from streamctl.reports.group_resets import committed_offsets
+from streamctl.reports.share_groups import queues_of
 from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
 from streamkeep import TopicPartition
+from streamkeep.admin.share_groups import is_share_group
 from streamkeep.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_common.errors import UnknownGroupError
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -59,14 +62,25 @@ async def group_facts(cluster: Cluster, groups: Iterable[str], topics: Collectio
     facts: dict[str, object] = {}
     read = set(topics)
     for group in groups:
-        found = await committed_offsets(cluster, group)
-        if isinstance(found, UnknownGroupError | AuthorizationFailedError):  # The preview shows none either.
-            found = {}
-        if isinstance(found, StreamkeepError):
-            raise found
-        facts[f"the commits of group '{group}'"] = sorted((*it, found[it].offset) for it in found)
+        try:
+            found, finished = await committed_offsets(cluster, group), await _finished_jobs(cluster, group)
+            if isinstance(found, StreamkeepError):
+                raise found
+        except (UnknownGroupError, AuthorizationFailedError):  # The preview shows no commits either.
+            found, finished = {}, []
+        facts[f"the commits of group '{group}'"] = sorted((*it, found[it].offset) for it in found), finished
         read.update(each.topic for each in found)
     return {**await topic_facts(cluster, read), **facts}
+
+
+async def _finished_jobs(cluster: Cluster, group: str) -> list[int]:
+    """A queue's offset stays at its oldest unfinished job, however many later ones finish."""
+    described = (await cluster.admin.describe_groups([group])).values_or_raise()[group]
+    if described.protocol_type == QUEUE_PROTOCOL_TYPE:
+        return [(await cluster.admin.describe_queue(group)).acknowledged]
+    return (
+        [each.acknowledged for each in await queues_of(cluster, group)] if is_share_group(described) else []
+    )
 
 
 async def queue_facts(cluster: Cluster, queue: str, until: int | None) -> Facts:

@@ -7,8 +7,9 @@ import os
 import pytest
 from playwright.sync_api import expect
 
+from streamkeep import testing
 from tests.integration.console.test_browser import submit
-from tests.integration.console.test_previews import RECORD, STALE, cluster, new_shop, shop  # noqa: F401
+from tests.integration.console.test_previews import RECORD, STALE, new_shop, shop  # noqa: F401
 from tests.support.browser import MISSING, chromium, find_chromium
 from tests.support.console import running_console
 from tests.support.waiting import DEADLINE_S
@@ -17,6 +18,12 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif(not find_chromium() and not os.environ.get("REQUIRE_CHROMIUM"), reason=MISSING),
 ]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with testing.Cluster(processes=True) as cluster:  # Queries and exports connect from a child process.
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -173,6 +173,18 @@ def test_a_dead_letter_that_arrives_during_the_prompt_is_not_discarded(cluster, 
     assert "discarded 1 dead letter" in streamctl(cluster, "queue", "discard", "mailer").output.lower()
 
 
+def test_a_reset_is_refused_after_a_queue_has_finished_jobs_beyond_its_offset(cluster, monkeypatch):
+    def finish_the_next_job():
+        with blocking.QueueConsumer(cluster.bootstrap, "chores", queue="patient") as worker:
+            worker.take(1).ack()
+
+    fill_queue(cluster.bootstrap, "chores", "patient", "too dull")
+    with blocking.QueueConsumer(cluster.bootstrap, "chores", queue="patient") as worker:
+        worker.take(1).postpone(after_ms=3_600_000)
+    while_asked(monkeypatch, finish_the_next_job)
+    assert STALE in streamctl(cluster, "group", "reset", "patient", "chores", "--to-earliest").stderr
+
+
 def test_a_deletion_names_the_groups_that_have_not_read_its_records(cluster, visitor, shop):
     shop.admin.alter_group_offsets("finished", {(shop.name, 0): 5}).values_or_raise()
     for page in ("losses", "empty"):

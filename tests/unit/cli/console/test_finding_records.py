@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from streamctl.console.codecs import TITLES, parsed
-from streamctl.console.records.drafts import draft_of, headers_text, parse_headers
+from streamctl.console.codecs import TITLES
+from streamctl.console.records.drafts import bytes_of, draft_of, headers_text, parse_headers
 from streamctl.console.records.field_filter import FieldCondition
 from streamctl.console.records.fields import FieldNames, cells, columns_text, parse_columns
 from streamctl.console.records.matching import _with_key
@@ -172,7 +172,7 @@ TEXTS = st.text("a =\\nx0\r\n\t\0\u202eü", max_size=8)
 @given(TEXTS, st.binary(max_size=8) | TEXTS.map(str.encode), st.sampled_from(list(TITLES)))
 def test_a_draft_passes_through_a_page_without_losing_a_byte(name, data, form):
     draft, headers = draft_of(data, data, form), [(name, data)] * 2
-    assert parsed(escape_text(draft.text), draft.form, "value") == data
+    assert bytes_of(draft._replace(text=escape_text(draft.text)), data, "value") == data
     assert parse_headers(escape_text(headers_text(headers))) == headers
 
 
