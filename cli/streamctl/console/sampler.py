@@ -178,9 +178,13 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     views = await _without_trailing_markers(cluster, views, reading)
     views = [_in_jobs(each, queues.get(each.info.group)) for each in views]
     reading = _with_unmeasured(replace(reading, groups=views, queues=described), listed, offsets.failed)
-    measured = [each for each in views if each.info.group not in reading.unmeasured]
-    overdue = await _overdue(cluster, measured, commits, {each.queue: each for each in described})
-    return replace(reading, overdue=overdue)
+    return await _with_overdue(cluster, reading, commits)
+
+
+async def _with_overdue(cluster: Cluster, reading: Reading, commits: Mapping[str, Commits]) -> Reading:
+    measured = [each for each in reading.groups if each.info.group not in reading.unmeasured]
+    queues = {each.queue: each for each in reading.queues}
+    return replace(reading, overdue=await _overdue(cluster, measured, commits, queues))
 
 
 def _still_there(listed: Sequence[GroupListing], failed: Mapping[str, StreamkeepError]) -> list[GroupListing]:

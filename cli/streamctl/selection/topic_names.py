@@ -53,9 +53,10 @@ async def listed(cluster: Cluster, names: Sequence[str], *, to_change: bool = Fa
     """Return the named or matched topics, or all if `names` is empty. Raises like `matching`."""
     topics = await cluster.admin.list_topics()
     if not (names or topics):
-        from streamctl.reports.denials import warn_of_hidden  # It loads the SDK, which slows a start.
+        from streamkeep._topics.hidden_topics import hides_topics  # Loading the SDK would slow a start.
 
-        await warn_of_hidden(cluster, "Topics", "them")
+        if await hides_topics(cluster.admin):
+            cluster.warn("Topics are left out if ACLs hide them from you.")
     if not names:
         return topics
     wanted = matching(names, [topic.name for topic in topics], to_change=to_change)
