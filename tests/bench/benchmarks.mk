@@ -2,7 +2,7 @@
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-celery bench-streams bench-connect bench-http-sink bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
 	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule bench-lone-send \
-	bench-scaling-model bench-shards bench-joins
+	bench-scaling-model bench-shards bench-joins bench-segments
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -50,6 +50,9 @@ bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none 
 # ROWS is any of queues, members and readers, which takes six minutes.
 bench-idle: setup ## What idle queues, group members and stopped readers cost a broker, beside the last release (ROWS, PEERS=none)
 	$(BIN)/python -m tests.bench.idle $(if $(ROWS),--rows $(ROWS)) $(if $(PEERS),--peers $(PEERS))
+
+bench-segments: setup ## The start of a broker with 10,000 closed segments, beside the last release (ROUNDS, PEERS=none)
+	$(BIN)/python -m tests.bench.segments $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba and Go (JOBS, ROUNDS, PAIRS, PEERS=release or none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PAIRS),--pairs $(PAIRS)) $(if $(PEERS),--peers $(PEERS))

@@ -292,6 +292,8 @@ class Partitions:
             self._reports.damaged(partition)
             if self._logs.is_incomplete(hosted.log):
                 self._runner.keep_incomplete(hosted.log)
+        elif hosted.log.hole_at_start:
+            partition.log_damaged(hosted.log.hole_at_start)
         return partition
 
     def _found_corrupt(self, partition: Partition) -> None:

@@ -1,6 +1,6 @@
 """Finds out which corrupt logs have lost records that the bucket cannot serve, and remembers that on disk.
 
-Recovery does not read old segments. Without a note, a restart would hide the loss until the next read.
+A start reads only the ends of old segments. Without a note, a restart could hide a loss until the next read.
 """
 
 from __future__ import annotations

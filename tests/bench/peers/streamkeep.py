@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from tests.support.ports import reserve_address
@@ -84,13 +84,27 @@ class Streamkeep:
         process.kill()
         process.wait()
 
+    def restart_broker(self, broker: int, environment: Mapping[str, str]) -> float:
+        """Stop it cleanly, and start it with these variables; return the seconds that the start took."""
+        name = f"broker-{broker}"
+        process = self._processes[name]
+        process.terminate()
+        process.wait(timeout=120)
+        began = time.perf_counter()
+        self._run_as(name, process.args, {**os.environ, **environment})
+        self._wait_until_ready(name)
+        return time.perf_counter() - began
+
     def _spawn(self, role: str, node: int, *options: str) -> None:
         name = f"{role}-{node}"
         data = ("--data-dir" if role == "coordinator" else "--data-dirs", str(self._run / name))
         command = [sys.executable, "-m", f"streamkeep_{role}", "--id", str(node), *data, *options]
+        self._run_as(name, command, self._environment)
+
+    def _run_as(self, name: str, command: Sequence[str], environment: Mapping[str, str]) -> None:
         with self._log(name).open("w") as log:
             self._processes[name] = subprocess.Popen(
-                command, stdout=subprocess.PIPE, stderr=log, text=True, env=self._environment
+                command, stdout=subprocess.PIPE, stderr=log, text=True, env=environment
             )
 
     def _wait_until_ready(self, name: str) -> None:

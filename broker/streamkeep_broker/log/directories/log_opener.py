@@ -20,6 +20,7 @@ from streamkeep_broker.log.directories.startup import ClaimedDirectory, FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
 from streamkeep_broker.log.recovery.cached_pages import drop_unsealed_pages
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint
+from streamkeep_broker.log.recovery.closed_segments import find_hole
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_common.seams import Clock, Workers
 from streamkeep_common.seams.claimed_disk import ClaimedDisk
@@ -147,9 +148,15 @@ class LogOpener:
     ) -> RecoveredLog:
         if not clean:
             drop_unsealed_pages(self._disk, path)
-        return self._logs.recover(
-            UNKNOWN_SETTINGS, path, checkpoint, clean=clean, journaled_end=journaled_end
-        )
+        log = self._logs.recover(UNKNOWN_SETTINGS, path, checkpoint, clean=clean, journaled_end=journaled_end)
+        try:
+            if not log.defects:
+                log.hole = find_hole(self._disk, log.segments, log.log_start_offset)
+        except OSError:
+            for segment in log.segments:  # or each retry would leak their descriptors
+                segment.file.close()
+            raise
+        return log
 
     def _due(self, log_dir: OpenDirectory) -> dict[str, FoundLog]:
         return {

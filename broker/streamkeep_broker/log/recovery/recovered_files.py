@@ -163,5 +163,5 @@ class RecoveredFiles:
         self._disk.sync_directory(self.directory)
 
     def _offsets_of(self, suffix: str) -> list[int]:
-        offsets = [offset_of(name, suffix) for name in self._names]
+        offsets = [offset_of(name, suffix) for name in self._names if name.endswith(suffix)]
         return sorted(offset for offset in offsets if offset is not None)

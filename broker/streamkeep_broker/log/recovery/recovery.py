@@ -56,6 +56,8 @@ class RecoveredLog:
     was_torn: bool = False
     """Whether an incomplete write was truncated."""
     defects: list[Defect] = field(default_factory=list)
+    hole: str = ""
+    """What `closed_segments` has found. It is asked only when the broker starts."""
     notes: list[str] = field(default_factory=list)
     """Messages for the server's log about the problems found and the repairs made."""
 

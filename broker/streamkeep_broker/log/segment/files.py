@@ -98,10 +98,11 @@ def offset_of(name: str, suffix: str) -> int | None:
 
     The name must end with `suffix`.
     """
-    digits = name.removesuffix(suffix)
-    if not name.endswith(suffix) or len(digits) != OFFSET_DIGITS or not digits.isascii():
+    digits = name[:OFFSET_DIGITS]
+    if name[OFFSET_DIGITS:] != suffix or not (digits.isascii() and digits.isdecimal()):
         return None
-    return int(digits) if digits.isdecimal() and int(digits) <= MAX_OFFSET else None
+    offset = int(digits)
+    return offset if offset <= MAX_OFFSET else None
 
 
 def read_beside(disk: Disk, path: Path) -> bytes:
@@ -139,15 +140,20 @@ def leftover_names(names: Sequence[str], bases: Sequence[int], log_end_offset: i
     `bases` are the base offsets of the log's segments. A snapshot is needed only at one of those offsets, or
     at the log end after a clean shutdown.
     """
-    known = frozenset(bases)
-    return [name for name in names if _is_leftover(name, known, log_end_offset)]
+    # Nearly all files belong to a segment, and are passed over without parsing their names.
+    stems = {f"{base:0{OFFSET_DIGITS}d}" for base in bases}
+    return [
+        name
+        for name in names
+        if name.endswith((".tmp", CLEANED_SUFFIX))
+        or (name[:OFFSET_DIGITS] not in stems and _is_orphan(name, log_end_offset))
+    ]
 
 
-def _is_leftover(name: str, bases: frozenset[int], log_end_offset: int) -> bool:
+def _is_orphan(name: str, log_end_offset: int) -> bool:
+    """Return whether a file that belongs to no segment is an index, or a snapshot that is not needed."""
     snapshot = offset_of(name, SNAPSHOT_SUFFIX)
     if snapshot is not None:
-        return snapshot != log_end_offset and snapshot not in bases
+        return snapshot != log_end_offset
     indexes = (INDEX_SUFFIX, OPEN_INDEX_SUFFIX, TIME_INDEX_SUFFIX)
-    offsets = [offset_of(name, suffix) for suffix in indexes]
-    is_unfinished = name.endswith((".tmp", CLEANED_SUFFIX))
-    return is_unfinished or any(offset is not None and offset not in bases for offset in offsets)
+    return any(offset_of(name, suffix) is not None for suffix in indexes)

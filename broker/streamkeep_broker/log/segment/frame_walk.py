@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 
-from streamkeep_common.errors import CorruptBatchError
+from streamkeep_common.errors import CorruptBatchError, UnsupportedFeatureError
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES, FrameHeader, unpack_header, verify_records
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 
@@ -21,8 +21,10 @@ _FIXED_FIELDS = (
     rb"\x09.{8}\x15.{4}\x1d.{4}\x21.{8}\x2d.{4}\x35.{4}\x3d.{4}\x45.{4}"
     rb"\x49.{8}\x51.{8}\x59.{8}\x65.{4}\x6d.{4}\x75.{4}"
 )
+_HEADER = rb"\x0a" + _LENGTH + _FIXED_FIELDS + rb"\x7a" + _LENGTH
 # The pattern is a lookahead so that matches can overlap: a real header may begin inside a false match.
-_LOOKS_LIKE_HEADER = re.compile(rb"(?=\x0a" + _LENGTH + _FIXED_FIELDS + rb"\x7a" + _LENGTH + rb")", re.DOTALL)
+_LOOKS_LIKE_HEADER = re.compile(rb"(?=" + _HEADER + rb")", re.DOTALL)
+_UP_TO_LAST_HEADER = re.compile(rb".*" + _HEADER, re.DOTALL)
 
 
 class BadFrameError(Exception):
@@ -55,6 +57,23 @@ class Readable(Protocol):
     """A file that can be read at a byte position."""
 
     def read(self, position: int, size: int) -> bytes: ...
+
+
+def find_last_header(file: Readable, size: int) -> FrameHeader | None:
+    """Return the header of the batch that ends a file of `size` bytes, if one chunk is enough to find it.
+
+    None says nothing about the file: the batch may be larger, or its records may look like a header.
+    """
+    tail = file.read(max(size - WALK_CHUNK_BYTES, 0), min(size, WALK_CHUNK_BYTES))
+    match = _UP_TO_LAST_HEADER.match(tail)
+    if match is None:
+        return None
+    position = match.end() - FRAME_HEADER_BYTES
+    try:
+        header = unpack_header(tail, position)
+    except (CorruptBatchError, UnsupportedFeatureError):
+        return None
+    return header if position + header.frame_bytes == len(tail) else None
 
 
 class FrameWalk:

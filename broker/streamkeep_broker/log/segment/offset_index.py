@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
+from collections.abc import Callable
 from typing import NamedTuple
 
-from streamkeep_broker.log.segment.index_file import decode_index, encode_index
+from streamkeep_broker.log.segment.index_file import HEADER_BYTES, decode_index, encode_index
 
 MAGIC = b"SKOI"
 MAX_RELATIVE_OFFSET = 2**32 - 1
 """The greatest distance of an indexed offset from its segment's base offset, which is stored in 32 bits."""
+
+_POSITION_BYTES = 4
 
 
 class FrameStart(NamedTuple):
@@ -21,6 +24,16 @@ class FrameStart(NamedTuple):
 
     offset: int
     position: int
+
+
+def read_last_position(read: Callable[[int, int], bytes], file_bytes: int) -> int:
+    """Return the byte position in the last entry of an index file, or 0 if it has none.
+
+    Only that number is read, with `read(position, size)`, so no checksum vouches for it.
+    """
+    if file_bytes <= HEADER_BYTES:
+        return 0
+    return int.from_bytes(read(file_bytes - _POSITION_BYTES, _POSITION_BYTES), "little")
 
 
 class OffsetIndex:
