@@ -1,6 +1,7 @@
 """In Chromium, the console keeps figures, answers and filters where the user can see them."""
 
 import os
+from itertools import product
 
 import pytest
 from playwright.sync_api import expect
@@ -29,7 +30,7 @@ def cluster():
 
 
 def test_long_names_hide_nothing_and_forms_keep_their_context(page):  # noqa: F811
-    for width, path in [(1280, "/groups"), (1280, "/topics"), (390, "/groups"), (390, "/access")]:
+    for width, path in product((1280, 390), ("/topics", "/groups", f"/group?name={LONG}", "/access")):
         page.set_viewport_size({"width": width, "height": 800})
         page.goto(path)
         assert page.locator(".scroll").first.evaluate("each => each.scrollWidth - each.clientWidth") <= 1
