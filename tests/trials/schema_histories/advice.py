@@ -2,6 +2,7 @@
 
 import re
 import tomllib
+from pathlib import Path
 
 import psycopg
 
@@ -20,11 +21,17 @@ def follow(copy, error):
             if renamed := re.search(r'RENAME (?:COLUMN )?"?(\w+)"? TO "?(\w+)', statement[0]):
                 copy.new_names.setdefault(renamed[1], []).append(renamed[2])
             return "alter the table"
+    if files := re.search(r"move the files `(.*?)` out of `(.*?)`", error):
+        for each in list(Path(files[2]).rglob(files[1])):
+            each.unlink()
+        return "move the files"
     fields = _setting("fields", error)
     if fields and ("If it was renamed" not in error or copy.history.is_one_field(*fields, *fields.values())):
         copy.definition.setdefault("transform", []).append({"type": "rename", "fields": fields})
         for old, new in fields.items():
             copy.new_names.setdefault(old, []).append(new)
+        if columns := _setting("columns", error.partition("` and with ")[2]):
+            copy.definition["config"].setdefault("columns", {}).update(columns)
         return "rename the field"
     if columns := _setting("columns", error):
         copy.definition["config"].setdefault("columns", {}).update(columns)

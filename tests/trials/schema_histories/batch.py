@@ -1,6 +1,5 @@
 """Runs a batch of histories side by side, a round at a time, and judges their copies after each round."""
 
-import json
 import random
 import re
 from contextlib import ExitStack
@@ -62,21 +61,8 @@ def judge(seeds):
 
 
 def _capture(world, cases, rng):
-    """Run the PostgreSQL sources, and copy a table again if a notice asks for that."""
-    _run_sources(world, cases, kill_after=rng.randrange(1, 2 * len(cases) + 2))
-    asked = []
-    for case in cases:
-        status = json.loads(world.streamctl("connect", "status", case.history.name, "-o", "json"))
-        for notice in status["notices"]:
-            if command := re.search(r"streamctl (connect recopy \w+ [\w.]*\w)", notice["text"]):
-                world.streamctl(*command[1].split())
-                case.history.events.append(f"the source says: {notice['text']}")
-                case.history.changes["recopy", True] += 1
-                asked.append(case)
-    _run_sources(world, asked)
-
-
-def _run_sources(world, cases, kill_after=None):
+    """Run the PostgreSQL sources. Nobody reads their notices."""
+    kill_after = rng.randrange(1, 2 * len(cases) + 2)
     errors = world.connect.run([each.history.source for each in cases], kill_after=kill_after)
     for case in cases:
         for copy in list(case.copies) if case.history.name in errors else ():

@@ -104,10 +104,10 @@ class Lake(Copy):
         super().__init__(history, "objects", {"url": str(world.folder / history.name), **paths})
 
     def _open(self):
-        """Read the folder as the guide does. Of a captured table, take each key's last record."""
+        """Read the folder as the guide does. Of a table whose rows change, take each key's last record."""
         files = f"{self.definition['config']['url']}/{self.history.topic}/**/*.parquet"
         rows = f"select * from read_parquet('{files}', union_by_name = true, filename = '_file')"
-        if self.history.source:
+        if not self.history.is_insert_only:
             rows += (
                 " qualify row_number() over (partition by _key order by _offset desc) = 1 and not _deleted"
             )

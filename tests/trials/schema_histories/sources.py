@@ -92,6 +92,7 @@ class TopicHistory(History):
     """A producer's schemas. The expected figures come from the values that it has drawn."""
 
     source = None
+    is_insert_only = True
 
     def __init__(self, rng, name, form, world):
         super().__init__(rng, name, form.types, form.time_kind, has_nesting=True)
@@ -167,6 +168,7 @@ class TableHistory(History):
     def __init__(self, rng, name, world):
         super().__init__(rng, name, self._types, "micros", has_nesting=False)
         self.topic = f"{name}.public.{name}"
+        self.is_insert_only = rng.random() < 0.5
         config = {"dsn": world.shop.url, "tables": [f"public.{name}"]}
         self.source = {"name": name, "connector": "postgres", "config": config}
         self._database = world.shop_connection
@@ -213,8 +215,8 @@ class TableHistory(History):
         return f"alter {new.name} drop default, alter {new.name} type {column_type} using {cast}"
 
     def _write_rows(self):
-        """Also update one of the earlier rows, and delete another."""
-        if len(earlier := self.ids()) > 2:
+        """Unless the table only grows, also update one of the earlier rows, and delete another."""
+        if not self.is_insert_only and len(earlier := self.ids()) > 2:
             updated, deleted = self._rng.sample(earlier, 2)
             column = self._rng.choice(self._version.fields)
             update = f"update {self.name} set {column.name} = %s where id = {updated}"
