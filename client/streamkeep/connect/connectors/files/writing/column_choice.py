@@ -81,8 +81,11 @@ class ColumnChoice:
         if both.kind == "integer" and any(each.has_large_integers for each in shapes):
             self._folder.large_integers.add((name,))
 
-    def add(self, name: str, shape: Shape) -> None:
-        """Note a column's values. Raises Refused if their published type is not like the folder's."""
+    def add(self, name: str, field: str, shape: Shape) -> None:
+        """Note a column's values, which the records call `field`.
+
+        Raises Refused if their published type is not like the folder's.
+        """
         stored = self.stored(name)
         try:
             self._folder.types[name] = self._part(shape, stored, (name,))
@@ -91,7 +94,7 @@ class ColumnChoice:
             whole = _replaced(stored, (name,), path, had, _holding_both(had, published))
             raise Refused(
                 f"the field {'.'.join(path)!r} now has the type {published}, which a reader cannot merge "
-                f"with the type {had} of its earlier values. {self._change(name, whole)}"
+                f"with the type {had} of its earlier values. {self._change(name, field, whole)}"
             ) from None
 
     def checked_type(self, column_type: ColumnType, path: FieldPath) -> ColumnType:
@@ -106,12 +109,13 @@ class ColumnChoice:
             return column_type._replace(children=(*column_type.children[:-1], item))
         return column_type
 
-    def advice(self, name: str, stored: ColumnType, value: Any, time_format: str | None) -> str:
+    def advice(self, name: str, field: str, stored: ColumnType, value: Any, time_format: str | None) -> str:
         """Return how to write a value that does not fit its column. `stored` is what files already have."""
         chosen = self._folder.types[name]
         wanted = next(each for each in _other_types(chosen, value) if _holds(each, value, time_format))
         if not self._merged(stored, wanted, (name,)):
-            return self._change(name, wanted)
+            # Left to the usual values, the new column would get the type that has just failed.
+            return f"{self._change(name, field, wanted)} and with {_setting(self._successor(field), wanted)}"
         advice = f"To write such values, set {_setting(name, wanted)}"
         if wanted.kind == "interval":
             return f"{advice}, which counts a month as 30 days"
@@ -121,8 +125,13 @@ class ColumnChoice:
             return f"{advice}. If all are numbers, which text sorts wrongly, instead set {number}{rewrite}"
         return advice
 
-    def _change(self, name: str, wanted: ColumnType) -> str:
-        fields = f"{{ {_quoted(name)} = {_quoted(name + '_2')} }}"
+    def _successor(self, field: str) -> str:
+        """Return a name for a field's new column that no field has had."""
+        name = f"{field}_2"
+        return self._successor(name) if (name,) in self._folder.names else name
+
+    def _change(self, name: str, field: str, wanted: ColumnType) -> str:
+        fields = f"{{ {_quoted(field)} = {_quoted(self._successor(field))} }}"
         return (
             f"For one column with all values, set {_setting(name, wanted)}, {rewrite_advice(self._sink)}. "
             f"Or continue in a new column, with a `rename` transform that has `fields = {fields}`"

@@ -7,7 +7,6 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
 from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Refused, Rejected
@@ -204,17 +203,18 @@ class _Flush:
 
     def _choose_types(self, declared: Mapping[str, Column]) -> dict[str, Converter]:
         """Note each column's type in the folder. Return the checks for those whose values may not fit."""
-        shapes = defaultdict(list)
-        for name, shape in chain.from_iterable(each.members.items() for each in self._shapes.values()):
-            shapes[name].append(shape)
+        shapes: defaultdict[str, dict[Renaming, Shape]] = defaultdict(dict)
+        for renaming, rows in self._shapes.items():
+            for name, shape in rows.members.items():
+                shapes[name][renaming] = shape
         for name, column in declared.items():
-            self._choice.declare(name, column.column_type, shapes.pop(name, []))
+            self._choice.declare(name, column.column_type, list(shapes.pop(name, {}).values()))
         checks = {}
         for name, own in shapes.items():
-            for shape in own:
-                self._choice.add(name, shape.with_hint(self._hints.get(name)))
+            for renaming, shape in own.items():
+                self._choice.add(name, renaming.field_of(name), shape.with_hint(self._hints.get(name)))
             chosen = self._folder.types[name]
-            if not all(shape.surely_fits(chosen) for shape in own):
+            if not all(shape.surely_fits(chosen) for shape in own.values()):
                 checks[name] = _EXACT.to(self._choice.checked_type(chosen, (name,)))
         if len(self._folder.types) > max(_MAX_FOLDER_COLUMNS, len(self._before.types)):
             raise Refused(
@@ -246,10 +246,10 @@ class _Flush:
             return f"{text}: it {error}"
         if self._layout.file_format != "parquet":
             return text
-        value, stored = self._rows.fields(self._records[index])[name], self._before.types.get(name, NULL)
-        return (
-            f"{text}. {self._choice.advice(name, stored, value, format_of(self._layout.time_formats, name))}"
-        )
+        record, stored = self._records[index], self._before.types.get(name, NULL)
+        value, field = self._rows.fields(record)[name], self._rows.renaming(record).field_of(name)
+        time_format = format_of(self._layout.time_formats, name)
+        return f"{text}. {self._choice.advice(name, field, stored, value, time_format)}"
 
 
 def _check_depth(row: dict[str, Any]) -> None:

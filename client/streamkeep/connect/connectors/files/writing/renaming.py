@@ -39,6 +39,10 @@ class Renaming:
         """The published types, under the folder's names."""
         return self._published and _renamed_type(self._published, self._steps)
 
+    def field_of(self, column: str) -> str:
+        """Return the records' own name for a column, which is the one that transforms see."""
+        return next((name for name, step in self._steps.items() if step.column == column), column)
+
     def __call__(self, fields: dict[str, Any]) -> dict[str, Any]:
         if not fields.keys() <= self._types.keys():
             has_history = self._changes.nested_aliases is not None
