@@ -63,6 +63,7 @@ def names(capture):
 
 
 async def test_only_migrations_that_change_existing_rows_are_reported_and_none_starts_a_copy(capture, db):
+    capture.config["on_stale_copy"] = "warn"
     stale = [
         "alter table {} add flag bool default true; alter table {} alter flag drop default",
         "alter table {} add token serial",
@@ -99,6 +100,7 @@ async def test_only_migrations_that_change_existing_rows_are_reported_and_none_s
 
 
 async def test_a_copy_of_one_table_loses_no_change_and_survives_an_interruption(capture, db):
+    capture.config["on_stale_copy"] = "warn"
     capture.config["tables"].append("other")
     await capture.run(fill(1, 20), OTHER)
     await capture.run("alter table items rename name to title")
@@ -117,6 +119,7 @@ async def test_a_copy_of_one_table_loses_no_change_and_survives_an_interruption(
 
 
 async def test_a_dismissed_notice_returns_with_the_next_migration(capture):
+    capture.config["on_stale_copy"] = "warn"
     migration = "alter table items alter name type text using name || '!'"
     await capture.run(fill(1, 1))
     await capture.run(migration)
@@ -236,7 +239,7 @@ async def test_keep_goes_on_through_renames_unless_one_gives_a_column_a_listed_n
         await capture.run("alter table items rename title to label", fill(4, 4))
     transform["fields"].append("title")
     await capture.run()
-    assert capture.values()[3:] == [{"id": 4, "label": "item 4"}]
+    assert capture.values()[3:] == [{"id": n, "label": f"item {n}"} for n in (4, 1, 2, 3, 4)]
 
 
 async def test_a_rename_stops_a_running_connector_and_unread_changes_need_the_old_name(
@@ -295,7 +298,8 @@ async def test_a_field_that_is_merely_absent_is_reported_and_stops_nothing(captu
     assert "'nmae'" in caplog.text
     await capture.run()
     await capture.run(fill(1, 1), "alter table items drop name, add note text", fill(2, 2))
-    assert capture.values() == [{"id": 1, "name": "****"}, {"id": 2, "note": "item 2"}]
+    streamed, copied = {"id": 2, "note": "item 2"}, {"id": 1, "note": None}
+    assert capture.values() == [{"id": 1, "name": "****"}, streamed, copied, streamed]
     assert "'nmae'" in (await notices(capture))["transforms"]
 
 
@@ -333,6 +337,7 @@ async def test_the_last_release_and_this_one_take_turns_without_a_copy_or_a_noti
 
 
 async def test_keep_asks_for_a_copy_only_if_a_key_or_a_listed_column_of_that_table_changes(capture, db):
+    capture.config["on_stale_copy"] = "warn"
     db.sql(
         "create table other (id int primary key, name text, age int); insert into other values (1, 'x', 9)"
     )

@@ -127,7 +127,8 @@ class SourceWatch:
         name = batch.topic_partition
         for index, headers in batch.headers.items():
             if COPIED in headers:
-                snapshot = crc32(dict(headers).get("committed_ms") or b"unknown")
+                named = dict(headers)  # Unlike its time, a copy's name stays the same when it is resumed.
+                snapshot = crc32(named.get("copy") or named.get("committed_ms") or b"unknown")
                 if snapshot != self._snapshots.get(name, 0 if index else snapshot):
                     self._refuse_copy(name, batch.offsets[index], snapshot)
                 self._snapshots[name] = snapshot
@@ -138,8 +139,8 @@ class SourceWatch:
         if token not in self._environment.options.accepted:
             refuse(
                 Refusal(
-                    f"{partition} has another copy of its table from offset {offset} on, as after `connect "
-                    f"recopy`, and step '{step.name}' would count its rows again",
+                    f"{partition} has another copy of its table from offset {offset} on, as after a "
+                    f"migration or `connect recopy`, and step '{step.name}' would count its rows again",
                     "To count each row once, use app.table(...).group_by(...).agg(...). To drop copied rows, "
                     'begin with .records().filter(lambda it: ("op", b"r") not in it.headers)'
                     ".map(lambda it: it.value). If this copy only resumes an interrupted first one, "

@@ -162,6 +162,11 @@ class History(Struct, frozen=True, omit_defaults=True):
     causes: tuple[str, ...] = ()
     """Why the records may differ from the rows. Empty if they do not."""
     noticed_ms: int = 0
+    is_altered: bool = False
+    """Whether a change of columns is among the causes. Releases up to 0.8.0 do not set it, so the notices
+    that they have posted start no copy."""
+    copy: str = ""
+    """The `copy` header of the latest copy's records. It stays the same when that copy is resumed."""
     is_emptied: bool = False
     """Whether the whole table was truncated or replaced, so that the next copy keeps no old row."""
     deletes_uncertain: bool = False

@@ -199,8 +199,8 @@ class Reader:
     async def _observe(self, catalog: CatalogState) -> None:
         await self._watcher.observe(catalog.database, catalog.tables, self._assembler.offset)
         self._assembler.forget_truncations()
-        if self._installation.settings.on_stale_copy == "snapshot":
-            stale = {topic for topic, each in self._watcher.histories.items() if each.causes}
+        repairs, histories = self._installation.settings.repairs_stale_copy, self._watcher.histories.values()
+        if stale := {it.topic for it in histories if it.causes and repairs(is_altered=it.is_altered)}:
             self._assembler.capture(
                 self._restarted(each) if each.table.topic in stale and each.copied_to != () else each
                 for each in self._assembler.offset.captured
@@ -319,7 +319,7 @@ class Reader:
                     await self._watcher.report_missing_rows(table, stale.counts)
         self._watcher.update(table.topic, is_emptied=False, deletes_uncertain=False)
         if copy.copied_to == ():
-            self._watcher.update(table.topic, causes=())
+            self._watcher.begin_copy(table, snapshot.lsn)
         if copy.copied_to is not None:
             async with aclosing(self._copy_rows(snapshot, copy, list(others.values()))) as batches:
                 async for batch in batches:
@@ -336,9 +336,11 @@ class Reader:
 
     async def _copy_rows(self, snapshot: Snapshot, copy: Captured, others: Sequence[Captured]) -> Batches:
         layout = await snapshot.layout(copy.table)
+        name = self._watcher.histories[copy.table.topic].copy
         async for rows in snapshot.pages(layout, after=copy.copied_to):
             if last := next((row for row in reversed(rows) if is_utf8(layout.key_of(row))), None):
                 copy = replace(copy, copied_to=layout.key_texts(last))
             self._assembler.capture([*others, copy])
             events, rejected = self._split_invalid([snapshot.event("r", layout, row) for row in rows])
-            yield self._batch(list(self._format.records(events)), rejected)
+            yield self._batch(list(self._format.records(events, copy=name)), rejected)
+            await snapshot.give_way(copy.table)

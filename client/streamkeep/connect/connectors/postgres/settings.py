@@ -78,9 +78,10 @@ class Settings:
     """The name of an existing publication to use, which the connector never changes. By default, the
     connector creates and manages its own.
     """
-    on_stale_copy: Literal["warn", "snapshot"] = "warn"
-    """What to do when a table's earlier records may no longer match its rows, because its columns changed, or
-    its topic was recreated or got more partitions: post a notice, or copy that table again."""
+    on_stale_copy: Literal["warn", "snapshot"] | None = None
+    """What to do when a table's earlier records may no longer match its rows: post a notice, or copy that
+    table again. Default: copy it if its columns changed, unless `initial_snapshot` is false, and post a
+    notice if its topic was recreated or got more partitions."""
 
     def __post_init__(self) -> None:
         if not self.table_names():
@@ -94,6 +95,16 @@ class Settings:
         """Return whether the topic keeps rows that were removed by TRUNCATE or together with their
         partition."""
         return self.on_truncate == "ignore" or (is_partitioned and self.on_removed_partition == "keep")
+
+    def repairs_stale_copy(self, *, is_altered: bool) -> bool:
+        """Return whether a stale table is copied again unasked. `is_altered` says that its columns changed.
+
+        A changed topic needs steps from the user before its repair. A user who has declined the first copy
+        does not expect a migration to send the table's old rows.
+        """
+        if self.on_stale_copy is None:
+            return is_altered and self.initial_snapshot
+        return self.on_stale_copy == "snapshot"
 
     def table_names(self) -> list[TableName]:
         return [TableName.parse(text) for text in self.tables]

@@ -17,6 +17,7 @@ from streamkeep.connect.connectors.postgres.catalog.tables import attributes_of
 from streamkeep.connect.connectors.postgres.copying.kept_rows import Fate
 from streamkeep.connect.connectors.postgres.database import Database
 from streamkeep.connect.connectors.postgres.decoding.formats import ENVELOPE_FIELDS
+from streamkeep.connect.connectors.postgres.decoding.pgoutput import format_lsn
 from streamkeep.connect.connectors.postgres.offset import (
     Attribute,
     Captured,
@@ -52,6 +53,11 @@ class Watcher:
 
     def update(self, topic: str, **changes: Any) -> None:
         self.histories[topic] = replace(self.histories[topic], **changes)
+
+    def begin_copy(self, table: Table, lsn: int) -> None:
+        """Name the copy that begins at `lsn` by that position and by the causes that it repairs."""
+        name = f"{format_lsn(lsn)} {'; '.join(self.histories[table.topic].causes)}".rstrip()
+        self.update(table.topic, copy=name, causes=(), is_altered=False)
 
     async def check_transforms(self, tables: Mapping[Table, Definition]) -> None:
         """Raise Refused if a hidden column was renamed. Report the transforms' fields that no table has."""
@@ -103,7 +109,8 @@ class Watcher:
                 return  # The catalog does not show this transaction's columns yet.
             unknown -= {each.name for each in await attributes_of(database, table)}
             causes = (f"column {name} was renamed or dropped" for name in sorted(unknown))
-            self.histories[table.topic] = history.with_causes(old, causes, Moment(*await database.row(_NOW)))
+            now = Moment(*await database.row(_NOW))
+            self.histories[table.topic] = history.with_alterations(old, causes, now)
 
     async def report(self, table: Table) -> None:
         """Post or withdraw the notice of a table that is not about to be copied."""
@@ -154,12 +161,12 @@ class Watcher:
         if old is None or old.oid != table.oid:
             is_replaced = old is not None or (captured is not None and captured.table.oid != table.oid)
             return replace(history.begin(table, definition, shape, now), is_emptied=is_replaced)
-        causes = [
-            *history.column_changes(old, definition, self._publishes(table)),
-            *history.topic_changes(old.shape, shape),
-        ]
         streamed = captured.fingerprint.heaps if captured and captured.fingerprint else ()
-        new = history.with_causes(history.with_leaves(old, definition, streamed, now), causes, now)
+        new = history.with_leaves(old, definition, streamed, now)
+        new = history.with_alterations(
+            new, history.column_changes(old, definition, self._publishes(table)), now
+        )
+        new = history.with_causes(new, history.topic_changes(old.shape, shape), now)
         if (columns := renames.merged(old.columns, definition.attributes)) != old.columns:
             new = replace(new, columns=columns, altered_lsn=now.lsn)
         return replace(new, shape=shape, last_number=definition.last_number)

@@ -39,6 +39,10 @@ class FolderColumns:
     """The first two names of record types, which are enough to tell that there are several."""
     sinks: set[str] = field(default_factory=set)
     """The ids of the connectors that have written here."""
+    copies: dict[str, str] = field(default_factory=dict)
+    """The latest copy of each database table, by `PARTITION/TABLE`. It is "" for rows of no known copy."""
+    has_changes: bool = False
+    """Whether a database table's update or deletion has been written with its key."""
 
     def draft(self) -> FolderColumns:
         """Return a copy for a flush to change."""
@@ -62,6 +66,8 @@ class FolderColumns:
             self.path_fields,
             self.record_types,
             self.sinks,
+            self.copies,
+            self.has_changes,
         )
         return msgspec.json.encode(stored)
 
@@ -79,6 +85,8 @@ class FolderColumns:
             stored.path_fields,
             stored.record_types,
             stored.sinks,
+            stored.copies,
+            stored.has_changes,
         )
 
 
@@ -92,6 +100,8 @@ class _Stored(msgspec.Struct):
     path_fields: set[str]
     record_types: set[str]
     sinks: set[str]
+    copies: dict[str, str]
+    has_changes: bool
 
 
 def with_nulls(column_type: ColumnType) -> ColumnType:

@@ -48,6 +48,12 @@ def with_causes(old: History, causes: Iterable[str], now: Moment) -> History:
     return old
 
 
+def with_alterations(old: History, causes: Iterable[str], now: Moment) -> History:
+    """Like `with_causes`, for changes of the table's columns."""
+    new = tuple(causes)
+    return replace(with_causes(old, new, now), is_altered=True) if new else old
+
+
 def topic_changes(old: TopicShape, new: TopicShape) -> Iterator[str]:
     if old.id != new.id:
         yield (

@@ -34,6 +34,12 @@ select $1::oid <> to_regclass(format('%I.%I', $2::text, $3::text))::oid or exist
     and relfilenode <> pg_relation_filenode(oid)
 )
 """
+_IS_BLOCKING = """
+select exists (
+    select from pg_locks
+    where locktype = 'relation' and not granted and pg_backend_pid() = any(pg_blocking_pids(pid))
+)
+"""
 
 
 class Snapshot:
@@ -55,6 +61,14 @@ class Snapshot:
         # TRUNCATE and a rewriting ALTER TABLE make a table look empty to older snapshots.
         if await self.database.value(_REWRITTEN, table.oid, table.schema, table.name):
             raise Unavailable(f"the table {table.name} was rewritten before it was copied")
+
+    async def give_way(self, table: Table) -> None:
+        """Raise Unavailable, which releases the lock, if a statement waits for it. The copy resumes later.
+
+        One migration starts a copy, and the next would wait for it, with the application's queries behind it.
+        """
+        if await self.database.value(_IS_BLOCKING):
+            raise Unavailable(f"the copy of {table.label} gives way to a statement that alters the table")
 
     async def layout(self, table: Table) -> Layout:
         rows = await self.database.rows(_COLUMNS, table.oid, table.has_generated_columns)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, closing
 from dataclasses import replace
+from functools import partial
 
 from streamkeep._cluster.client import Client
 from streamkeep.connect import Context, Record
@@ -62,6 +63,7 @@ class StaleKeys:
         layout = await self._snapshot.key_layout(self._table, [_LEAF] if self._table.is_partitioned else [])
         has_stranded = self._keys.execute("select 1 from stranded").fetchone()
         async for rows in self._snapshot.pages(layout):
+            await self._snapshot.give_way(self._table)
             values = [layout.values(row) for row in rows if is_utf8(row)]
             present = [(self._output.key(layout, each),) for each in values]
             if self._table.is_partitioned:
@@ -110,7 +112,8 @@ async def find_stale_keys(
     # A database without a name spills to a temporary file, so the keys need not fit in memory.
     with closing(sqlite3.connect("")) as keys:
         keys.executescript(_SCHEMA)
-        await _load_topic(keys, context.client, context.routed(table.topic), output.signature(table))
+        topic, give_way = context.routed(table.topic), partial(snapshot.give_way, table)
+        await _load_topic(keys, context.client, topic, output.signature(table), give_way)
         result = StaleKeys(keys, snapshot, await snapshot.key_layout(table), output)
         if keys.total_changes:
             await result.subtract_table()
@@ -118,7 +121,11 @@ async def find_stale_keys(
 
 
 async def _load_topic(
-    keys: sqlite3.Connection, client: Client, topic: str, signature: tuple[str, bytes]
+    keys: sqlite3.Connection,
+    client: Client,
+    topic: str,
+    signature: tuple[str, bytes],
+    give_way: Callable[[], Awaitable[None]],
 ) -> None:
     """Read the topic, and store its keys in the SQLite database `keys`.
 
@@ -142,6 +149,8 @@ async def _load_topic(
                     time_ms = int(committed_ms or record.timestamp_ms)
                     row = record.key, record.partition, time_ms, is_own and not is_tombstone, is_tombstone
                     keys.execute("replace into keys values (?, ?, ?, ?, ?)", row)
+                    if keys.total_changes % _PAGE_KEYS == 0:
+                        await give_way()
     if len(ends) > 1:
         await _keep_latest(keys)
 

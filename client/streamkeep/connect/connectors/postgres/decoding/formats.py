@@ -49,12 +49,13 @@ class Format(ABC):
         """
         return "source", f"{self._connector}/{table.schema}.{table.name}".encode()
 
-    def records(self, events: Iterable[Event]) -> Iterator[Record]:
-        previous = None
+    def records(self, events: Iterable[Event], *, copy: str = "") -> Iterator[Record]:
+        """`copy` names the copy of a table that the events belong to."""
+        previous, of_copy = None, (("copy", copy.encode()),) if copy else ()
         for event in events:
             layout, transaction = event.layout, event.transaction
             if (kind := (layout, transaction, event.op)) != previous:
-                previous, headers = kind, self._headers(event)
+                previous, headers = kind, self._headers(event) + of_copy
             before = layout.values(event.old) if event.old else {}
             after = layout.values(event.new) if event.new else {}
             if event.fetched:

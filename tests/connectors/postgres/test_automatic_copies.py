@@ -1,0 +1,82 @@
+"""By default, a migration that changes a table's rows starts one copy, which holds up no other migration."""
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from streamkeep.connect import Unavailable
+from streamkeep.testing import Cluster
+from tests.connectors.postgres.capture import eventually, fill
+from tests.connectors.postgres.test_migrations import notices
+from tests.support.release import LAST_RELEASE, unpack
+
+FLAG = "alter table items add flag bool default true"
+
+
+@pytest.fixture(scope="module")
+def streamkeep_cluster():
+    with Cluster(processes=True) as cluster:
+        yield cluster
+
+
+def copies(capture):
+    """The `copy` headers of the topic, in order, each without its position."""
+    names = dict.fromkeys(dict(each.headers).get("copy") for each in capture.records())
+    return [each.decode().partition(" ")[2] for each in names if each]
+
+
+async def test_several_migrations_in_a_row_cause_one_copy_that_names_them(capture):
+    await capture.run(fill(1, 2))
+    await capture.run(FLAG, "alter table items rename name to title", "alter table items add note text")
+    await capture.run()
+    assert (capture.history(), capture.differences(), await notices(capture)) == ("r1 r2 r1 r2", set(), {})
+    assert copies(capture) == ["", "column name was renamed to title; column flag was added with values"]
+
+
+async def test_a_connector_that_declined_the_first_copy_only_posts_a_notice(capture, db):
+    capture.config["initial_snapshot"] = False
+    await capture.run(fill(1, 2))
+    await capture.run(FLAG)
+    assert (capture.history(), list(await notices(capture))) == ("", ["public.items"])
+
+
+async def test_a_copy_gives_way_to_the_next_migration_and_resumes_under_its_name(capture, db):
+    await capture.run(fill(1, 100))
+    db.sql(FLAG)
+    migrations = []
+
+    async def migrate_once(batch):
+        if batch.records and not migrations:
+            statement = "alter table items add note text"
+            migrations.append(asyncio.create_task(asyncio.to_thread(db.sql, statement)))
+            await eventually(lambda: db.sql("select 1 from pg_locks where not granted"))
+        return True
+
+    with pytest.raises(Unavailable, match="gives way"):
+        await capture.run_watched(migrate_once)
+    await migrations[0]
+    await capture.run()
+    assert [each["id"] for each in capture.values()] == [*range(1, 101)] * 2
+    assert copies(capture) == ["", "column flag was added with values"]
+
+
+async def test_a_notice_of_the_last_release_starts_no_copy(capture, db, tmp_path):
+    source = unpack(LAST_RELEASE, tmp_path, "client", "common", "protos")
+    program = (
+        "import asyncio, json, sys; from streamkeep.connect import testing; "
+        f"assert testing.__file__.startswith({str(source)!r}); "
+        "asyncio.run(testing.run_once(sys.argv[1], json.loads(sys.argv[2])))"
+    )
+    command = [sys.executable, "-c", program, capture.cluster.bootstrap, json.dumps(capture.definition)]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, source.iterdir()))}
+    for statement in (fill(1, 1), FLAG):
+        db.sql(statement)
+        await asyncio.to_thread(subprocess.run, command, env=environment, check=True)
+    await capture.run()
+    assert (capture.history(), list(await notices(capture))) == ("r1", ["public.items"])
+    await capture.run("alter table items drop name")
+    assert (capture.history(), capture.differences(), await notices(capture)) == ("r1 r1", set(), {})
