@@ -90,6 +90,7 @@ async def test_a_toast_value_is_not_read_before_its_transaction_is_visible(captu
 
 
 async def test_each_record_has_the_columns_of_its_time(capture):
+    capture.config["on_stale_copy"] = "warn"
     await capture.run("alter table items add twice int generated always as (id * 2) stored", fill(1, 1))
     await capture.run(
         "alter table items add price int default 5; insert into items values (2)",
