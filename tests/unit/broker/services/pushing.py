@@ -10,6 +10,7 @@ from streamkeep_broker.replication.packing import Push, pushes_of
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pushing.replicate import ReplicateService
+from streamkeep_broker.services.log_copies import LogCopiesService
 from streamkeep_broker.services.replica_hashes import ReplicaHashesService
 from streamkeep_broker.services.service import replication_service
 from streamkeep_common.errors import UnknownTopicError
@@ -105,7 +106,15 @@ class Pushing:
             observer=self.counts,
         )
         hashes = ReplicaHashesService(partitions=cast(Partitions, self.hosted), logs=self.logs)
-        services = [replication_service(replicate=self.service, hashes=hashes, echoes=Echoes())]
+        copies = LogCopiesService(
+            partitions=cast(Partitions, self.hosted),
+            logs=self.logs,
+            clock=self.machine.clock,
+            on_whole=lambda _: None,
+        )
+        services = [
+            replication_service(replicate=self.service, hashes=hashes, copies=copies, echoes=Echoes())
+        ]
         self.listener = await self.machine.spawn(self.machine.network.serve(ADDRESS, services))
         for number in range(partitions):
             log = create(self.logs, number, **settings)
