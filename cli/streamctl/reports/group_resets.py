@@ -303,10 +303,15 @@ async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> d
     wanted = await named_partitions(cluster, names)
     planned = {each: committed[each].offset for each in wanted if each in committed}
     if others := {each.topic for each in wanted} - {each.topic for each in committed}:
-        listed = [each for each in await groups_at_hand(cluster) if each.group == group]
-        listed = listed or [each for each in await cluster.admin.list_groups() if each.group == group]
-        uncommitted = others.intersection(name for each in listed for name in each.uncommitted_topics)
+        uncommitted = others.intersection(await _uncommitted_topics(cluster, group))
         planned |= {each: 0 for each in wanted if each.topic in uncommitted}
     if planned:
         await cluster.admin.delete_group_offsets(group, planned, validate_only=True)
     return planned
+
+
+async def _uncommitted_topics(cluster: Cluster, group: str) -> list[str]:
+    """Only a listing has these. It need not be whole as long as it has this group."""
+    listed = [each for each in await groups_at_hand(cluster) if each.group == group]
+    listed = listed or [each for each in await cluster.admin.list_groups() if each.group == group]
+    return [name for each in listed for name in each.uncommitted_topics]

@@ -13,7 +13,7 @@ from streamctl.reports.listings import readable_queues, warn_if_none_visible
 from streamctl.reports.problems import Problem
 from streamctl.reports.queue_pace import is_limited, pace_fields, pace_notice, rate_of
 from streamctl.reports.table import Alarming, Cell, Table
-from streamctl.reports.unknown import or_unknown
+from streamctl.reports.unknown import UNKNOWN
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
 from streamkeep._topics.task_calls import Call
@@ -235,7 +235,7 @@ def _state(info: QueueInfo) -> str:
 
 def summary_table(infos: Sequence[QueueInfo]) -> Table:
     columns = ("QUEUE", "TOPIC", "STATE", "WORKERS", *map(str.upper, STATES))
-    rows = [tuple(map(or_unknown, summary_fields(info).values())) for info in infos]
+    rows = [[UNKNOWN if each is None else each for each in summary_fields(info).values()] for info in infos]
     return Table(columns, rows, optional=["TOPIC"])
 
 
