@@ -37,6 +37,14 @@ async def test_several_migrations_in_a_row_cause_one_copy_that_names_them(captur
     assert copies(capture) == ["", "column name was renamed to title; column flag was added with values"]
 
 
+@pytest.mark.parametrize("removal", ["drop name", "rename name to title"])
+async def test_a_new_column_with_an_earlier_name_erases_that_names_values(capture, removal):
+    await capture.run(fill(1, 1))
+    await capture.run(f"alter table items {removal}")
+    await capture.run("alter table items add name text")
+    assert capture.values()[-1]["name"] is None
+
+
 async def test_a_connector_that_declined_the_first_copy_only_posts_a_notice(capture, db):
     capture.config["initial_snapshot"] = False
     await capture.run(fill(1, 2))

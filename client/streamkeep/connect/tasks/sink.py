@@ -310,7 +310,8 @@ class SinkRun:
                 await self._writer.write(span, records, commit_plan)
             except Exception:
                 if self._writer.is_encoding_refused and buffer.plan is None:
-                    await self._write_before_refusal(buffer, span, records)
+                    if earlier := await self._write_before_refusal(buffer, span, records):
+                        raise earlier from None
                 elif self._writer.written_end > span.start:
                     # Otherwise every retry would repeat the parts before the one that keeps failing.
                     await self._commit(buffer, self._writer.written_end, self._metadata)
@@ -333,22 +334,25 @@ class SinkRun:
 
     async def _write_before_refusal(
         self, buffer: PartitionBuffer, span: Range, records: Sequence[Record]
-    ) -> None:
+    ) -> Refused | None:
         """Write the records before the first that the sink refuses, by halves.
 
         The remedy, such as a transform that renames a field, is meant only for that record and later ones.
+        Unless it is the last, its own refusal is returned, since that of the whole may be about a later one.
         """
+        refusal = None
         while middle := len(records) // 2:
             head = span._replace(end=offset_of(records[middle]))
             try:
                 await self._writer.write(head, records[:middle], partial(self._commit_plan, buffer, head))
-            except Refused:
+            except Refused as error:
                 if not self._writer.is_encoding_refused:
                     raise
-                records = records[:middle]
+                refusal, records = error, records[:middle]
             else:
                 await self._commit(buffer, head.end, self._metadata)
                 span, records = span._replace(start=head.end), records[middle:]
+        return refusal
 
     def _update_status(self) -> None:
         owned = self._input.owned()

@@ -157,6 +157,8 @@ class History(Struct, frozen=True, omit_defaults=True):
     """No partition has been removed or truncated since this time."""
     last_number: int = 0
     """The highest number that a column has had."""
+    retired_names: tuple[str, ...] = ()
+    """The names that only dropped or renamed columns have had. A sink's table keeps their values."""
     altered_lsn: int = 0
     """Changes before this position may have dropped columns, or the columns' former names."""
     causes: tuple[str, ...] = ()

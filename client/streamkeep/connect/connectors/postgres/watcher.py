@@ -110,7 +110,9 @@ class Watcher:
             unknown -= {each.name for each in await attributes_of(database, table)}
             causes = (f"column {name} was renamed or dropped" for name in sorted(unknown))
             now = Moment(*await database.row(_NOW))
-            self.histories[table.topic] = history.with_alterations(old, causes, now)
+            self.histories[table.topic] = history.with_alterations(
+                history.with_retired(old, unknown), causes, now
+            )
 
     async def report(self, table: Table) -> None:
         """Post or withdraw the notice of a table that is not about to be copied."""
@@ -168,7 +170,8 @@ class Watcher:
         )
         new = history.with_causes(new, history.topic_changes(old.shape, shape), now)
         if (columns := renames.merged(old.columns, definition.attributes)) != old.columns:
-            new = replace(new, columns=columns, altered_lsn=now.lsn)
+            gone = {*renames.sent_names(old.columns)} - {each.name for each in definition.attributes}
+            new = replace(history.with_retired(new, gone), columns=columns, altered_lsn=now.lsn)
         return replace(new, shape=shape, last_number=definition.last_number)
 
     async def _shapes(self, tables: Collection[Table]) -> dict[Table, TopicShape]:

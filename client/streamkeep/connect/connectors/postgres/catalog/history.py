@@ -82,11 +82,18 @@ def column_changes(old: History, table: Definition, is_published: Callable[[str]
             yield f"column {new.name} was added with values"
         elif any(number < new.number for number in unseen):
             yield f"column {new.name} may have been dropped and added again"
+        elif new.is_sent and new.name in old.retired_names:
+            yield f"column {new.name} has the name of an earlier one"
     yield from (
         f"column {each.name} was dropped"
         for each in before.values()
         if each.is_sent and is_published(each.name)
     )
+
+
+def with_retired(old: History, names: Iterable[str]) -> History:
+    """Remember names that the table's columns no longer have."""
+    return replace(old, retired_names=tuple(sorted({*old.retired_names, *names})))
 
 
 def with_leaves(old: History, table: Definition, streamed: Iterable[Heap], now: Moment) -> History:
