@@ -23,7 +23,7 @@ from tests.simulator.replication.story import run_seed
     ],
 )
 def test_pinned_seeds_that_were_judged_wrongly(seed: int) -> None:
-    run_seed(seed, compaction=False)
+    run_seed(seed, compaction=False, holes=False)
 
 
 @pytest.mark.parametrize(
@@ -36,4 +36,4 @@ def test_pinned_seeds_that_were_judged_wrongly(seed: int) -> None:
     ],
 )
 def test_pinned_seeds_that_found_faults(seed: int) -> None:
-    run_seed(seed, compaction=False)
+    run_seed(seed, compaction=False, holes=False)

@@ -18,7 +18,7 @@ def test_what_is_acknowledged_stays_and_everybody_gets_on_whatever_happens(seed:
 
 
 def test_a_world_without_compaction_whose_seed_once_cut_a_wrong_frame_as_a_torn_one() -> None:
-    run_seed(600578, compaction=False)
+    run_seed(600578, compaction=False, holes=False)
 
 
 def test_one_seed_gives_one_trace_in_every_process() -> None:

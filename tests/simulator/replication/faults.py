@@ -186,6 +186,8 @@ async def reassign(world: ReplicationWorld, rng: random.Random) -> None:
         wanted = len(image.target_replicas)
         if rng.random() < 0.2 and wanted > 1:
             wanted = rng.choice((2, 3))
+        if any(replica.hole for replica in world.history(topic_partition).replicas.values()):
+            wanted = max(wanted, len(image.target_replicas))  # or the only intact copy might be dropped
         targets[topic_partition] = rng.sample(list(world.brokers), min(wanted, len(world.brokers)))
     note(world, "reassignment asked", targets)
     await world.as_operator(world.admin.reassign_partitions(targets))

@@ -139,6 +139,13 @@ class PartitionHistory:
         )
         self._lower_watermark(replica, offset)
 
+    def make_hole(self, broker_id: int, offsets: range) -> None:
+        """A replica has lost records that others have. All were whole, so earlier damage excuses no more."""
+        for replica in self.replicas.values():
+            replica.damages.clear()
+        self.replicas[broker_id].hole = offsets
+        self.replicas[broker_id].found_damaged()
+
     def may_be_copied_anew(self, replica: Replica) -> bool:
         """Whether it may drop committed frames: it has missed a tombstone that is gone, or its compaction
         went by records that were lost."""

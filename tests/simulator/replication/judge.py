@@ -25,7 +25,7 @@ from tests.simulator.replication.hosts import BrokerHost
 from tests.simulator.replication.inside import maximal_isr, subscriptions
 from tests.simulator.replication.ledger import PartitionLedger, Sent
 from tests.simulator.replication.metadata import CommittedMetadata
-from tests.simulator.replication.replica import Replica
+from tests.simulator.replication.replica import Frame, Replica
 from tests.simulator.replication.watching import Changed, Watch
 from tests.simulator.simulation import Simulation
 from tests.simulator.violation import require
@@ -66,6 +66,9 @@ class ReplicationJudge:
         """By broker, which of its processes was the last before its disk lost something."""
         simulation.fabric.taps[ALTER_PARTITIONS.path] = self._overhear_proposals
         simulation.loop.after_step = self._after_step
+
+    def originals_of(self, history: PartitionHistory) -> Originals:
+        return next(self._originals[key] for key, each in self.histories.items() if each is history)
 
     def guard(self, task: asyncio.Task[Any]) -> None:
         """What a client finds wrong ends the simulation."""
@@ -124,7 +127,10 @@ class ReplicationJudge:
     ) -> None:
         history = self._history(log)
         replica = history.replica(host.number)
-        if log not in files:
+        if replica.hole:
+            files[log] = LogFiles(log, host.disk, self._originals[log.key])
+            self._read_around_hole(history, replica, files[log], is_reopened=is_reopened)
+        elif log not in files:
             files[log] = LogFiles(log, host.disk, self._originals[log.key])
             self._opened(history, replica, files[log])
         elif (
@@ -150,6 +156,26 @@ class ReplicationJudge:
         history.restart(replica, frames, acknowledged_end=replica.kept_end)
         if not frames:
             replica.start_offset = files.log.log_end_offset
+
+    def _read_around_hole(
+        self, history: PartitionHistory, replica: Replica, files: LogFiles, *, is_reopened: bool
+    ) -> None:
+        """The hole lasts until the files have every offset: it was filled, deleted or put aside."""
+        log = files.log
+        frames = _after_last_gap(files.read_all(), log.log_end_offset)
+        begin = frames[0].base_offset if frames else log.log_end_offset
+        acknowledged_end = min(replica.acknowledged_end, log.log_end_offset)
+        if is_reopened:
+            replica.high_watermark = 0
+        if log.defects or begin > log.log_start_offset:
+            replica.cut(replica.hole.stop)
+            history.extend(replica, [frame for frame in frames if frame.base_offset >= replica.hole.stop])
+        else:
+            self._simulation.note("hole gone", replica.name)
+            replica.start_over(begin)
+            replica.had_hole = bool(frames)
+            history.extend(replica, frames)
+        replica.acknowledged_end = acknowledged_end
 
     def _corrupt(self, replica: Replica, files: LogFiles) -> None:
         require(replica.damages, DURABLE, f"{replica.name} is corrupt: {files.log.defects}")
@@ -181,6 +207,9 @@ class ReplicationJudge:
             kept = [frame for frame in frames if replica.frame_at(frame.base_offset) == frame]
             history.cut(replica, kept[-1].next_offset)
             frames = frames[len(kept) :]
+        elif not frames and replica.had_hole:
+            self._simulation.note("put aside although its hole is gone", replica.name)
+            replica.start_over(begin)
         elif not frames and history.may_be_copied_anew(replica):
             self._simulation.note("copied anew for compaction", replica.name)
             replica.start_over(begin)
@@ -330,3 +359,11 @@ class ReplicationJudge:
         ledger = self._ledgers.get(TopicPartition(topic, int(number)))
         if ledger is not None:
             ledger.lose(loss.from_offset, loss.to_offset)
+
+
+def _after_last_gap(frames: Sequence[Frame], end_offset: int) -> Sequence[Frame]:
+    first = len(frames)
+    while first and frames[first - 1].next_offset == end_offset:
+        first -= 1
+        end_offset = frames[first].base_offset
+    return frames[first:]

@@ -88,6 +88,10 @@ class PartitionLedger:
         self._seen.add(sent)
         self._place(offset, sent)
 
+    def is_removed(self, offset: int) -> bool:
+        """Some replica has compacted the record away."""
+        return offset in self._removed
+
     def _past_removed(self, offset: int) -> int:
         while offset in self._removed:
             offset += 1

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from streamkeep_broker.log import partition_log
 from streamkeep_broker.log.background import cleaner
+from streamkeep_broker.log.directories import log_opener
 from streamkeep_broker.replication.following.divergence import TruncateTo
 from streamkeep_broker.replication.following.replica import FollowingReplica
 from streamkeep_broker.replication.leading.followers import Followers
 from streamkeep_broker.replication.leading.isr_changes import Candidate
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.progress import FollowerProgress
+from streamkeep_common.errors import CorruptLogError
 from streamkeep_common.image import ClusterImage, LeaderAndIsr, PartitionImage, TopicImage
 from streamkeep_coordinator.metadata import elections
 from streamkeep_coordinator.metadata.leadership import alter_partitions, reelection
@@ -26,7 +29,7 @@ from streamkeep_proto.v1.replication_pb2 import FollowStart
 from tests.simulator.disk.files import SimFile
 from tests.simulator.mutant import Mutant, look_with
 from tests.simulator.replication.lasting import break_all_links, judge_a_lonely_leader
-from tests.simulator.replication.story import run_seed, run_short_seed
+from tests.simulator.replication.story import has_holes, run_seed, run_short_seed
 
 
 def in_the_simulated_cluster(seed: int) -> str:
@@ -154,6 +157,35 @@ def follow_past_dropped_tombstones() -> AbstractContextManager[None]:
     return patch.object(Leadership, "lacks_tombstones", lambda *_, **__: False)
 
 
+def in_a_cluster_with_holes(seed: int) -> str:
+    return look_with(run_seed, seed) if has_holes(seed) else ""
+
+
+def start_without_looking() -> AbstractContextManager[None]:
+    """A broker assumes that its closed segments join."""
+    return patch.object(log_opener, "find_hole", lambda disk, segments, log_start_offset: "")
+
+
+@contextmanager
+def look_up_past_holes() -> Iterator[None]:
+    """A lookup by time takes a damaged segment for one without such a record."""
+    rightly = partition_log.find_timestamp
+
+    async def find_timestamp(reader: Any, view: Any, timestamp_ms: int) -> Any:
+        for segment in view.readable():
+            with suppress(CorruptLogError):
+                alone = view._replace(
+                    segments=[segment], start_offset=max(view.start_offset, segment.base_offset)
+                )
+                if found := await rightly(reader, alone, timestamp_ms):
+                    return found
+        return None
+
+    # A start would take the replica out of service before most lookups reach it.
+    with patch.object(partition_log, "find_timestamp", find_timestamp), start_without_looking():
+        yield
+
+
 def with_a_verdict(seed: int) -> str:
     return look_with(partial(run_short_seed, story=judge_a_lonely_leader), seed)
 
@@ -279,5 +311,11 @@ MUTANTS = (
         "compaction forgets the last batches of live producers",
         compact_sequences_away,
         in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "look-up-past-holes",
+        "a lookup by time skips a segment that has lost records",
+        look_up_past_holes,
+        in_a_cluster_with_holes,
     ),
 )

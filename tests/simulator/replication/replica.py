@@ -39,6 +39,10 @@ class Replica:
         """While it is being cut: from where on nobody can say what of it a start will find."""
         self.high_watermark = 0
         self.damages: list[str] = []
+        self.hole = range(0)
+        """Offsets of which its files may lack some, although `frames` has them. That excuses no loss."""
+        self.had_hole = False
+        """The hole was filled or deleted, and its broker may still put the log aside for it."""
         self.is_compacted = False
         self.is_damaged = False
         self.is_known_by_registration = False
@@ -92,6 +96,11 @@ class Replica:
         """It has acknowledged the frame, so it is there whatever happens but damage."""
         return self.has(frame) and max(self.acknowledged_end, self.start_offset) >= frame.next_offset
 
+    def has_intact(self, frame: Frame) -> bool:
+        """Another replica could get the frame from it."""
+        is_there = self.frame_at(frame.base_offset) == frame and frame.base_offset not in self.hole
+        return is_there and self.keeps(frame) and not self.is_retired
+
     def extend(self, frames: Iterable[Frame]) -> None:
         """More frames, the first at its end."""
         for frame in frames:
@@ -142,4 +151,5 @@ class Replica:
         self.reached_before_damage = max(self.reached_before_damage, self.acknowledged_end)
         self.begin(offset)
         self.high_watermark = 0
-        self.is_damaged = False
+        self.is_damaged = self.had_hole = False
+        self.hole = range(0)

@@ -43,6 +43,15 @@ REQUIRED = (
     "rolling restart",
     "directory emptied",
     "bit flipped",
+    *(f"{file} {how}" for file in ("segment", "index") for how in ("cut", "emptied", "removed")),
+    *(
+        f"holes in {where}, {kind}"
+        for where in ("some replicas", "every replica")
+        for kind in ("plain", "compacted", "internal")
+    ),
+    "hole gone",
+    "time looked up",
+    "committed offsets read",
     "disk full",
     "all disks full",
     "disk slow",

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 from streamkeep_broker.replication.pushing import followed, push_session
+from streamkeep_common import topics
 from streamkeep_common.limits import KIB
+from streamkeep_coordinator.metadata import internal_topics
 from streamkeep_coordinator.triage import verdicts
 from tests.simulator.replication.counting import counting
 from tests.simulator.replication.faults import FAULTS, FAULTS_WITH_COMPACTION
+from tests.simulator.replication.holes import lose_in_every_table, losing_segments, require_mended
 from tests.simulator.replication.lasting import VERDICTS, outlast_a_sickness
+from tests.simulator.replication.lookups import Lookups
 from tests.simulator.replication.recovery import recover
 from tests.simulator.replication.watching import Watch
 from tests.simulator.replication.world import Plan, ReplicationWorld
@@ -28,20 +33,39 @@ SMALLER = (
 )
 
 
-async def story(simulation: Simulation, watch: Watch, *, compaction: bool) -> Result:
+async def story(simulation: Simulation, watch: Watch, *, compaction: bool, holes: bool) -> Result:
     plan = Plan.draw(simulation)
-    world = ReplicationWorld(
-        simulation, watch, plan.with_compaction(simulation.rng("compaction")) if compaction else plan
-    )
-    with counting(world):
+    if compaction:
+        plan = plan.with_compaction(simulation.rng("compaction"))
+    world = ReplicationWorld(simulation, watch, plan.with_closed_segments() if holes else plan)
+    with counting(world), _small_offsets_topic():
         await world.begin()
+        lookups = Lookups(world)
+        if holes:
+            lookups.start("first")
         await outlast_a_sickness(world)
         faults = FAULTS_WITH_COMPACTION if compaction else FAULTS
-        await trouble(world, faults | VERDICTS, simulation.rng("faults"))
+        async with losing_segments(world) if holes else nullcontext():
+            await trouble(world, faults | VERDICTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
+        await require_mended(world)
         await recover(world)
+        if holes:
+            lookups.start("last")
+            await lose_in_every_table(world)
     return Result.of(simulation)
+
+
+@contextmanager
+def _small_offsets_topic() -> Iterator[None]:
+    """One partition, whose segments close soon."""
+    with (
+        patch.object(topics, "OFFSETS_PARTITIONS", 1),
+        patch.object(internal_topics, "OFFSETS_PARTITIONS", 1),
+        patch.dict(internal_topics.INTERNAL_SETTINGS, segment_bytes="4096"),
+    ):
+        yield
 
 
 @contextmanager
@@ -54,12 +78,20 @@ def shortened(watch: Watch) -> Iterator[None]:
         yield
 
 
-def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True) -> Result:
-    """Raises SeedFailedError. The worlds of odd seeds have a compacted topic, unless `compaction` is off."""
+def has_holes(seed: int) -> bool:
+    return seed % 4 in {1, 2}
+
+
+def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True, holes: bool = True) -> Result:
+    """Raises SeedFailedError.
+
+    The worlds of odd seeds have a compacted topic, unless `compaction` is off. Half of the odd and of the
+    even ones lose closed segments, unless `holes` is off.
+    """
     watch = Watch()
     return run_story(
         seed,
-        lambda simulation: story(simulation, watch, compaction=compaction and seed % 2 == 1),
+        partial(story, watch=watch, compaction=compaction and seed % 2 == 1, holes=holes and has_holes(seed)),
         shortened=shortened(watch),
         keep_trace=keep_trace,
         has_rows=True,

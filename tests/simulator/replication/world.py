@@ -34,6 +34,7 @@ from tests.simulator.victim import Victim
 COORDINATORS = 3
 WRITERS = 2
 READERS = 2
+FINAL_READER = "reader-final"
 RACKS = ("a", "b", "c")
 
 ReadCheck = Callable[[Admin], Awaitable[None]]
@@ -103,6 +104,11 @@ class Plan:
         )
         table = Topic("table", 2, 3, COMPACTED | deletes)
         return replace(self, topics=(*self.topics, table), compaction_check_ms=500)
+
+    def with_closed_segments(self) -> Plan:
+        """The same with small segments in every topic."""
+        topics = [replace(each, settings={"segment_bytes": "4096", **each.settings}) for each in self.topics]
+        return replace(self, topics=tuple(topics))
 
     def topic_partitions(self) -> Iterator[TopicPartition]:
         for topic in self.topics:
@@ -226,8 +232,12 @@ class ReplicationWorld:
             note=self.simulation.note,
             rack=rack,
         )
-        self._reading.append(machine.spawn(reader.run()))
-        self.judge.guard(self._reading[-1])
+        self.add_reader(machine.spawn(reader.run()))
+
+    def add_reader(self, task: asyncio.Task[None]) -> None:
+        """It goes on until `stop_readers`."""
+        self._reading.append(task)
+        self.judge.guard(task)
 
     def bad_weather(self) -> None:
         """Raft's messages get lost, and so on, as the plan says."""
@@ -263,9 +273,9 @@ class ReplicationWorld:
         if lost:
             await self.as_operator(self.admin.elect_leaders(lost, unclean=True))
 
-    def read_again(self) -> None:
+    def read_again(self, name: str = FINAL_READER) -> None:
         """One more reader, from the beginning of what is left."""
-        self._start_reader(FINAL_READER)
+        self._start_reader(name)
 
     async def stop_readers(self) -> None:
         for task in self._reading:
@@ -396,9 +406,6 @@ class ReplicationWorld:
 def _start_if_down(host: Victim) -> None:
     if not host.is_up:
         host.start()
-
-
-FINAL_READER = "reader-final"
 
 
 class _ForgivingTroubles(Troubles):
