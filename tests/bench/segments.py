@@ -45,7 +45,7 @@ def main():
     try:
         cluster.start()
         asyncio.run(fill(cluster, arguments.segments))
-        closed = len(list(WORK.glob("streamkeep-run/broker-1/old-*/*.index")))
+        closed = len(list(WORK.glob("streamkeep-run/broker-1/old-*/*.log"))) - PARTITIONS
         for _ in range(arguments.rounds):
             for name, environment in environments.items():
                 ready_s = cluster.restart_broker(1, environment)

@@ -7,6 +7,7 @@ directory whose disk fails goes offline, and the others continue.
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -66,6 +67,8 @@ class LogOpener:
         self._on_change = on_change
         self._on_flush = on_flush
         self._spare_descriptors = spare_descriptors
+        self._checking = threading.Lock()
+        """Two threads that both make many short system calls spend their time on handing over the GIL."""
 
     def take(self, held: ClaimedDirectory) -> OpenDirectory:
         """Start using a log directory that this broker has locked, without opening its logs yet."""
@@ -151,7 +154,8 @@ class LogOpener:
         log = self._logs.recover(UNKNOWN_SETTINGS, path, checkpoint, clean=clean, journaled_end=journaled_end)
         try:
             if not log.defects:
-                log.hole = find_hole(self._disk, log.segments, log.log_start_offset)
+                with self._checking:
+                    log.hole = find_hole(self._disk, log.segments, log.log_start_offset)
         except OSError:
             for segment in log.segments:  # or each retry would leak their descriptors
                 segment.file.close()
