@@ -200,17 +200,27 @@ async def describe_group(cluster: Cluster, name: str) -> GroupView:
     committed = (await cluster.admin.list_group_offsets([name]))[name]
     if isinstance(committed, StreamkeepError):
         raise committed
-    owners = {each: member for member in info.members for each in partitions_of(member.assigned)}
     queue = await cluster.admin.describe_queue(name) if info.protocol_type == QUEUE_PROTOCOL_TYPE else None
     names = {each.topic for each in (*assigned_to(info), *committed)}
     topics = await _topics(cluster, names if queue is None else {queue.definition.topic})
     if not topics:
         await warn_of_hidden(cluster, "The group's partitions", "their topics")
+    lags = await _lags_in(cluster, topics, info, committed)
+    return GroupView(info, lags) if queue is None else queue_view(info, lags, queue)
+
+
+async def _lags_in(
+    cluster: Cluster,
+    topics: Sequence[TopicInfo],
+    info: GroupInfo,
+    committed: Mapping[TopicPartition, CommittedOffset],
+) -> list[PartitionLag]:
+    """Return a group's lag in every partition of these topics."""
+    owners = {each: member for member in info.members for each in partitions_of(member.assigned)}
     leaders = _leaders(topics)
     found = await find_offsets(cluster, [each for each, leader in leaders.items() if leader])
     lags = [_lag(each, owners.get(each), committed.get(each), found.get(each)) for each in sorted(leaders)]
-    lags = await in_records(cluster, lags, topics)
-    return GroupView(info, lags) if queue is None else queue_view(info, lags, queue)
+    return await in_records(cluster, lags, topics)
 
 
 async def in_records(
