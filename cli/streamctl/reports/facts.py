@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 from streamctl.previews import Facts
 from streamctl.reports.group_resets import committed_offsets
 from streamctl.reports.share_groups import queues_of
-from streamctl.selection.partition_offsets import PartitionOffsets, find_offsets
-from streamkeep import TopicPartition
+from streamkeep.admin.queues import dead_letter_end
 from streamkeep.admin.share_groups import is_share_group
 from streamkeep.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_common.errors import UnknownGroupError
@@ -83,18 +82,14 @@ async def _finished_jobs(cluster: Cluster, group: str) -> list[int]:
     )
 
 
-async def queue_facts(cluster: Cluster, queue: str, until: int | None) -> Facts:
-    """Return the facts of a queue's dead letters before `until`. Without that bound, their number is one."""
-    info = await cluster.admin.describe_queue(queue)
-    count = {f"the dead letters of queue '{queue}'": info.dead} if until is None else {}
-    return {**await letter_facts(cluster, info), **count}
+async def queue_facts(cluster: Cluster, queue: str) -> Facts:
+    return await letter_facts(cluster, await cluster.admin.describe_queue(queue))
 
 
-async def letters_end(cluster: Cluster, queue: str) -> int | None:
-    """Return the offset after a queue's last dead letter, or None if their topic cannot be seen."""
-    letters = TopicPartition((await cluster.admin.describe_queue(queue)).definition.dead_letters, 0)
-    found = (await find_offsets(cluster, [letters]))[letters] if letters.topic else None
-    return found.latest if isinstance(found, PartitionOffsets) else None
+async def letters_end(cluster: Cluster, queue: str) -> int:
+    """Return the offset after a queue's last dead letter."""
+    end = await dead_letter_end(cluster.client, queue, None)
+    return 0 if end is None else end.offset
 
 
 async def letter_facts(cluster: Cluster, info: QueueInfo) -> Facts:

@@ -173,6 +173,17 @@ def test_a_dead_letter_that_arrives_during_the_prompt_is_not_discarded(cluster, 
     assert "discarded 1 dead letter" in streamctl(cluster, "queue", "discard", "mailer").output.lower()
 
 
+def test_a_dead_letter_that_arrives_after_the_preview_is_not_redriven(cluster, visitor):
+    fill_queue(cluster.bootstrap, "bills", "biller", "earlier")
+    preview = visitor.get("/queue/losses?name=biller&redrive=1")
+    assert "This redrives 1 dead letter." in words(preview)
+    fields = shown_in(visitor.get("/queue?name=biller")) | hidden_fields(preview)
+    with blocking.QueueConsumer(cluster.bootstrap, "bills", queue="biller") as worker:
+        worker.take(1).reject("later")
+    assert visitor.post("/queue/redrive?name=biller", **fields).status == 303
+    assert "Redriving 1 dead letter." in words(visitor.get("/queues"))
+
+
 def test_a_reset_is_refused_after_a_queue_has_finished_jobs_beyond_its_offset(cluster, monkeypatch):
     def finish_the_next_job():
         with blocking.QueueConsumer(cluster.bootstrap, "chores", queue="patient") as worker:

@@ -367,7 +367,7 @@ def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: boo
     if until is None and is_asked(yes=yes):  # Letters that arrive while the prompt waits must stay.
         until = ask(invocation, lambda cluster: letters_end(cluster, name))
     letters = ask(invocation, lambda cluster: letters_to_discard(cluster, name, until))
-    shows = asking(invocation, queue_facts, name, until)
+    shows = asking(invocation, queue_facts, name)
     confirm_change(invocation, f"Discard {letters} of queue {name}?", yes=yes, shows=shows)
     count = ask(invocation, lambda cluster: cluster.admin.discard_dead_letters(name, until=until))
     _report(invocation, name, f"discarded {counted(count, 'dead letter')}", dead_letters=count)

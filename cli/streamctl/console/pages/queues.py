@@ -21,7 +21,7 @@ from streamctl.console.visit import Visit
 from streamctl.previews import Facts
 from streamctl.reports import queues as reports
 from streamctl.reports.affected_jobs import letters_to_discard
-from streamctl.reports.facts import letter_facts
+from streamctl.reports.facts import letter_facts, letters_end
 from streamctl.reports.schedules import readable_schedules, schedules_table, visible_topics
 from streamctl.reports.table import Table
 from streamctl.text import counted
@@ -187,9 +187,12 @@ async def redrive(visit: Visit) -> Done:
 @section.route("GET", "/queue/losses")
 async def losses(visit: Visit) -> Response:
     """Count the dead letters that would be discarded or, with `redrive`, redriven."""
-    letters = await letters_to_discard(visit.cluster, visit.required("name"), visit.number("until"))
+    name, until = visit.required("name"), visit.number("until")
+    if until is None:  # The form passes this on, so that letters which arrive later stay.
+        until = await letters_end(visit.cluster, name)
+    letters = await letters_to_discard(visit.cluster, name, until)
     warnings = [f"This {'redrives' if visit.text('redrive') else 'discards'} {letters}."]
-    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings))
+    return HTMLResponse(visit.render("parts/losses.html", warnings=warnings, until=until))
 
 
 @section.action("/queue/discard", shows=_letter_facts)
