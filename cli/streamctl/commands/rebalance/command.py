@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 import click
@@ -104,19 +105,24 @@ async def _run(invocation: Invocation, cluster: Cluster, proposal: Proposal, pac
         raise
 
 
+def _confirm_revert(invocation: Invocation, moving: Collection[tuple[str, int]], *, yes: bool) -> None:
+    from streamctl.connection import asking
+    from streamctl.reports.facts import topic_facts
+
+    question = f"Revert the moves of {counted(len(moving), 'partition')}?"
+    shows = asking(invocation, topic_facts, {topic for topic, _ in moving})
+    require_confirmation(invocation, question, yes=yes, shows=shows)
+
+
 def _cancel(invocation: Invocation, *, yes: bool, dry_run: bool) -> None:
     from streamctl.commands.partition.planned import PlannedMove, check_plan, plan_table
-    from streamctl.connection import ask, asking
-    from streamctl.reports.facts import topic_facts
+    from streamctl.connection import ask
     from streamkeep_proto.v1.errors_pb2 import NO_REASSIGNMENT_IN_PROGRESS
 
     moving = ask(invocation, lambda cluster: cluster.admin.list_reassignments())
     shown = {each.topic_partition for each in moving}
     if moving and not dry_run:
-        shows = asking(invocation, topic_facts, {topic for topic, _ in shown})
-        require_confirmation(
-            invocation, f"Revert the moves of {counted(len(moving), 'partition')}?", yes=yes, shows=shows
-        )
+        _confirm_revert(invocation, shown, yes=yes)
 
     async def cancel(cluster: Cluster) -> list[PlannedMove]:
         still_moving = await cluster.admin.list_reassignments()
