@@ -102,8 +102,11 @@ async def control(visit: Visit) -> Done:
                 await change(log, entry, wanted)
         except Refused as error:
             raise CommandError(str(error)) from error
-    message = f"Asked {name} to {verb}. {unserved}" if unserved else f"{_OUTCOMES[verb]} {name}."
-    return Done(message, _url(name))
+    return Done(_outcome(name, verb, unserved), _url(name))
+
+
+def _outcome(name: str, verb: str, unserved: str) -> str:
+    return f"Asked {name} to {verb}. {unserved}" if unserved else f"{_OUTCOMES[verb]} {name}."
 
 
 def _url(name: str) -> str:
