@@ -15,7 +15,7 @@ from tests.bench.peers.release import RELEASE, unpack_release
 from tests.bench.peers.streamkeep import Streamkeep
 
 SEGMENT_BYTES = 4096
-SETTINGS = {"segment_bytes": str(SEGMENT_BYTES), "durability": "os"}
+SETTINGS = {"segment_bytes": str(SEGMENT_BYTES)}
 PARTITIONS = 20
 TARGET = 1.2
 
