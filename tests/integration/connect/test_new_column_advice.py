@@ -39,3 +39,16 @@ async def test_records_before_the_change_stay_in_the_old_column(tmp_path, header
         await run_once(cluster.bootstrap, sink)
     files = f"read_parquet('{tmp_path}/sales/*.parquet', union_by_name = true)"
     assert duckdb.sql(f"select count(*), sum(x), max(x_2) from {files}").fetchall() == [(7, 15, "b")]
+
+
+async def test_the_error_is_about_the_record_at_which_the_sink_has_stopped(tmp_path):
+    sink = {"name": "lake", "connector": "objects", "topics": ["sales"], "config": {"url": str(tmp_path)}}
+    integer, text = ("streamkeep.types", b"x=integer"), ("streamkeep.types", b"x=text")
+    with Cluster(broker_settings={"group_grace_ms": "0"}) as cluster:
+        cluster.create_topic("sales")
+        with Producer(cluster.bootstrap) as producer:
+            producer.send("sales", b'{"x":1}', headers=[integer, *TABLE])
+            producer.send("sales", b'{"x":"a"}', headers=[text, *TABLE])
+            producer.send("sales", b'{"x":"a"}', headers=[text, *TABLE, ("copy", b"0/2")])
+        with pytest.raises(Refused, match="'x' now has the type text"):
+            await run_once(cluster.bootstrap, sink)
