@@ -71,7 +71,6 @@ def unlogged_load(table, key=5):
             "alter table away.items set schema public",
         ),
         ("select 1", "alter table items alter id type int using id + 10"),
-        ("alter table items alter id type char(3)", "alter table items alter id type char(5)"),
         (
             "create type code as enum ('1', '2', '3'); "
             "alter table items alter id type code using id::text::code; "
@@ -84,6 +83,13 @@ async def test_the_topic_equals_the_table_after_a_change_that_is_not_streamed(ca
     await start(capture, setup)
     await capture.run(*change.split("; "))
     assert not capture.differences()
+
+
+async def test_a_wider_char_key_stays_the_same_key(capture):
+    await capture.run("alter table items alter id type char(3)", fill(1, 1))
+    await capture.run("alter table items alter id type char(5)")
+    assert {each.key for each in capture.records()} == {b"1"}
+    assert capture.values()[-1] == {"id": "1", "name": "item 1"}
 
 
 async def test_a_new_scale_of_the_key_leaves_no_old_key_behind(capture):

@@ -25,6 +25,12 @@ def follow(copy, error):
         for each in list(Path(files[2]).rglob(files[1])):
             each.unlink()
         return "move the files"
+    if entry := re.search(r"both be '(\w+)'\. To keep them apart, put `(.*?)`", error):
+        ((old, new),) = tomllib.loads(entry[2]).items()
+        renames = (each["fields"] for each in copy.definition["transform"])
+        next(each for each in renames if entry[1] in each.values())[old] = new
+        copy.new_names.setdefault(old, []).append(new)
+        return "extend the transform"
     fields = _setting("fields", error)
     if fields and ("If it was renamed" not in error or copy.history.is_one_field(*fields, *fields.values())):
         copy.definition.setdefault("transform", []).append({"type": "rename", "fields": fields})

@@ -200,6 +200,8 @@ class TableHistory(History):
             self._execute(f"alter table {self.name} {self._alteration(old.get(number), new.get(number))}")
         except (psycopg.DataError, psycopg.errors.CannotCoerce):
             return False
+        if number in old and number in new:  # A column keeps its earlier names when it is retyped.
+            self._fields[new[number].serial] = self._fields[old[number].serial]
         return True
 
     def _alteration(self, old, new):

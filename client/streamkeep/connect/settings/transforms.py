@@ -117,8 +117,22 @@ class Rename(_RowTransform):
     def edit(self, row: Row) -> Row:
         renamed = {self.fields.get(name, name): value for name, value in row.items()}
         if len(renamed) < len(row):
-            raise Rejected("renaming would give two fields the same name")
+            raise self._collision(row)
         return renamed
+
+    def _collision(self, row: Row) -> Rejected:
+        """The last field that takes a name is the newcomer, as when a table reuses a renamed column's."""
+        owners = {self.fields.get(name, name): name for name in row}
+        first = next(name for name in row if owners[self.fields.get(name, name)] != name)
+        taken = self.fields.get(first, first)
+        free = f"{taken}_2"
+        while free in owners:
+            free += "_2"
+        entry = " = ".join(msgspec.json.encode(each).decode() for each in (owners[taken], free))
+        return Rejected(
+            f"renaming would give two fields the same name: {first!r} and {owners[taken]!r} would both be "
+            f"{taken!r}. To keep them apart, put `{entry}` into the fields of that `rename` transform"
+        )
 
     def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
         return {self.fields.get(name, name): each for name, each in types.items()}

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -129,3 +130,11 @@ async def test_the_new_column_for_a_rejected_value_holds_it_whatever_comes_first
     for each in (usual, odd):
         await lake.write(list(map(Rename(**advised(advice, "fields")), each)))
     assert lake.read(f"{name}_2") == [None, 2.5, float("inf")]
+
+
+def test_a_rename_whose_name_a_new_column_takes_says_how_to_keep_both(lake):
+    (record,) = lake.records({"b": 1, "a_2": 2, "a": 3})
+    with pytest.raises(Rejected, match="'b' and 'a' would both be 'a'") as error:
+        Rename({"b": "a"})(record)
+    entry = tomllib.loads(re.search("put `(.*?)`", str(error.value))[1])
+    assert Rename({"b": "a"} | entry)(record).value == b'{"a":1,"a_2":2,"a_2_2":3}'
