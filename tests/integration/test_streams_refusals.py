@@ -181,10 +181,22 @@ def test_a_changed_function_needs_consent_but_the_time_of_a_start_in_a_merge_doe
     refusal_of(shop, partial(priced, factor=3), "keep their results", accept=token)
 
 
-def capture(shop, topic, op, committed_ms):
+def capture(shop, topic, op, committed_ms, *others):
     with Producer(shop.bootstrap) as producer:
-        headers = [("op", op), ("committed_ms", b"%d" % committed_ms)]
+        headers = [("op", op), ("committed_ms", b"%d" % committed_ms), *others]
         producer.send(shop.topic(topic), b"1", key=b"a", headers=headers)
+
+
+def test_a_resumed_copy_is_not_a_second_one(shop):
+    def version(shop):
+        shop.orders().count(name="sums").to(shop.out)
+
+    for committed_ms in (1, 2):
+        capture(shop, "orders", b"r", committed_ms, ("copy", b"0/1"))
+        start(shop, version)
+    capture(shop, "orders", b"r", 3, ("copy", b"0/2 column tax was added with values"))
+    refusal_of(shop, version, "from offset 2 on")
+    assert dict(shop.read()) == {"a": 2}
 
 
 @pytest.mark.parametrize(("first", "drops_copies"), [(b"r", False), (b"c", True)])
