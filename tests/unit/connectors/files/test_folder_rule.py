@@ -94,6 +94,7 @@ def lake(tmp_path):
         ("2024-01-01", "soon", ("", ""), ["2024-01-01", "soon"]),
         ("1.5", "Infinity", ("v=decimal",) * 2, [1.5, float("inf")]),
         ("1.5", "0." + "3" * 20, ("v=decimal",) * 2, [Decimal("1.5"), Decimal("0." + "3" * 20)]),
+        (0.5, "70008.6878", ("v=float", "v=decimal"), [0.5, 70008.6878]),
         ("PT1S", "P1M", ("v=interval",) * 2, [10**6, 30 * 86_400 * 10**6]),
         (1, "a", ("v=integer", "v=text"), ["1", "a"]),
         ("9", 10, ("v=text", "v=integer"), [9, 10]),

@@ -247,7 +247,9 @@ def _replaced(
 def _other_types(chosen: ColumnType, value: Any) -> Iterator[ColumnType]:
     """Yield types that hold a column's usual values, best first. The last holds everything."""
     cuts_time = chosen.kind == "date" and isinstance(value, str) and ":" in value
-    if not (chosen.contains("null") or cuts_time):
+    if chosen.kind == "float":
+        yield DOUBLE  # A declared float would take the value too, but round it to seven digits.
+    elif not (chosen.contains("null") or cuts_time):
         yield chosen  # A declared type also reads numbers in quotes and other forms of times.
     if chosen.kind == "duration":
         yield ColumnType("interval")
