@@ -8,11 +8,15 @@ import pytest
 
 from streamctl.cluster import Cluster
 from streamctl.completion import _group_names
-from streamctl.reports.affected_jobs import topic_deletion_warnings
+from streamctl.reports.affected_jobs import (
+    group_deletion_warnings,
+    record_deletion_warnings,
+    topic_deletion_warnings,
+)
 from streamctl.reports.groups import list_groups, unknown_group
 from streamctl.reports.health import check_health
 from streamctl.reports.retention.survey import survey
-from streamkeep import Admin
+from streamkeep import Admin, TopicPartition
 from streamkeep.errors import IncompleteListingError
 from streamkeep_broker.services.groups import GroupsService
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
@@ -69,7 +73,12 @@ def test_one_partition_without_a_leader_fails_what_decides_and_is_named_by_what_
         for deciding in (admin.list_queues(), survey(cluster, await admin.describe_topics(["t"]))):
             with pytest.raises(IncompleteListingError):
                 await deciding
-        assert "may be missing" in (await topic_deletion_warnings(cluster, ["t"]))[0]
+        for confirmation in (
+            topic_deletion_warnings(cluster, ["t"]),
+            record_deletion_warnings(cluster, {TopicPartition("t", 0): 1}),
+            group_deletion_warnings(cluster, hosted),
+        ):
+            assert "may be missing" in (await confirmation)[0]
 
         gaps = []
         assert [each.group for each in await list_groups(replace(cluster, on_gap=gaps.append))] == hosted

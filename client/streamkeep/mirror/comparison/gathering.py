@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Set
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
+from contextlib import contextmanager
 from dataclasses import replace
 
 from streamkeep._cluster.client import Client
@@ -42,14 +43,18 @@ async def gather(
     mirrors = {name: each.pair[1] for name, each in wanted.items() if each.pair is not None}
 
     # The destination comes first, so that nothing which it has copied can be newer than `latest`.
-    copied = await _copied_offsets(config, destination, state, mirrors)
-    also = await _selected_group_names(config, destination) if mirrors else []
     due = selected_groups(config, due)
-    groups = await read_groups(destination, due, also)
+    with _reading("destination"):
+        copied = await _copied_offsets(config, destination, state, mirrors)
+        also = await _selected_group_names(config, destination) if mirrors else []
+        groups = await read_groups(destination, due, also)
 
-    latest = selected_groups(config, await take_latest())
-    retained_from = await _retained_from(source, destination, latest, copied, mirrors)
     old = [each.source for each in wanted.values() if each.source is not None and each.may_grow]
+    with _reading("source"):
+        latest = selected_groups(config, await take_latest())
+        retained_from = await _retained_from(source, destination, latest, copied, mirrors)
+        selection = await _selection(config, source, plans, wanted.keys(), latest)
+        old_sources = await source.take_point(old) if old else RestorePoint()
     facts = Facts(
         config=config,
         plans=plans,
@@ -58,10 +63,20 @@ async def gather(
         copied=copied,
         retained_from=retained_from,
         groups=groups,
-        selection=await _selection(config, source, plans, wanted.keys(), latest),
-        old_sources=await source.take_point(old) if old else RestorePoint(),
+        selection=selection,
+        old_sources=old_sources,
     )
     return await _with_access(facts, source, destination) if reads_access else facts
+
+
+@contextmanager
+def _reading(cluster: str) -> Iterator[None]:
+    """Note on an error of the block which of the two clusters it comes from."""
+    try:
+        yield
+    except StreamkeepError as error:
+        error.add_note(f"in the {cluster}")
+        raise
 
 
 async def _copied_offsets(
@@ -110,8 +125,11 @@ async def _selection(
 async def _with_access(facts: Facts, source: Source, destination: Client) -> Facts:
     """Add both clusters' ACLs and users. A user who may not read them still gets the other facts."""
     try:
-        ours = Access(await admin_of(destination).list_acls(), await password_ids(destination))
-        return replace(facts, access=(Access(await source.list_acls(), await source.password_ids()), ours))
+        with _reading("destination"):
+            ours = Access(await admin_of(destination).list_acls(), await password_ids(destination))
+        with _reading("source"):
+            theirs = Access(await source.list_acls(), await source.password_ids())
+        return replace(facts, access=(theirs, ours))
     except AuthorizationFailedError:
         return replace(facts, is_access_denied=True)
 

@@ -157,7 +157,8 @@ class Leader:
         except ClusterMismatchError:
             raise
         except StreamkeepError as error:
-            why = (error.message or str(error))[:MAX_ERROR_BYTES]
+            where = getattr(error, "__notes__", [])[-1:]  # A job that reads both clusters notes which failed.
+            why = ": ".join([*where, error.message or str(error)])[:MAX_ERROR_BYTES]
             if what not in self._errors:
                 _logger.warning("cannot %s: %s", what, why)
             self._errors[what] = why
@@ -501,7 +502,7 @@ class Leader:
         shares = ShareGroupCopier(self._client, timeout_s=CALL_TIMEOUT_S)
         while True:
             await self._has_stored.wait()
-            async with self._job("copy group offsets"):
+            async with self._job("copy group offsets to the destination"):
                 await destination.refresh()
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
