@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from streamkeep.serializers.registry.json_writer import JsonWriter
 
 TIMEOUT_MS = 10_000
-_SHORT_TIMEOUT_MS = 3_000
+SHORT_TIMEOUT_MS = 3_000
 
 
 class Serializers(TypedDict):
@@ -56,7 +56,7 @@ def required_registry(options: Mapping[str, str], *, has_flag: bool = False) -> 
     return options
 
 
-def registry_admin(options: Mapping[str, str], timeout_ms: int = _SHORT_TIMEOUT_MS) -> RegistryAdmin:
+def registry_admin(options: Mapping[str, str], timeout_ms: int = SHORT_TIMEOUT_MS) -> RegistryAdmin:
     """Return the client that lists and changes subjects. Raises CommandError."""
     with _registry_errors("the schema registry's options are invalid"):
         from streamkeep.serializers.registry.admin import RegistryAdmin
@@ -72,7 +72,7 @@ def json_reader(options: Mapping[str, str], timeout_ms: int) -> JsonReader:
         return JsonReader(**_arguments(options), timeout_ms=timeout_ms)
 
 
-def json_writer(options: Mapping[str, str], timeout_ms: int = _SHORT_TIMEOUT_MS) -> JsonWriter:
+def json_writer(options: Mapping[str, str], timeout_ms: int = SHORT_TIMEOUT_MS) -> JsonWriter:
     """Return the object that encodes typed JSON through the schema registry. Raises CommandError."""
     return _cached_writer(timeout_ms, **options)
 

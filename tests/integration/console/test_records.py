@@ -170,6 +170,21 @@ def test_typed_json_is_encoded_with_the_topics_schema_or_refused(
     assert f"{name}, id {schema_id}" in visitor.get(f"/topics/{topic}/record?partition=0&offset=0").text
 
 
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_bytes_in_a_chosen_format_must_fit_the_topics_schema(cluster, registry, visitor, part):
+    topic = cluster.topic(partitions=1)
+    own = RegistrySerializer(registry.url, f"{topic}-{part}", {"type": "long"}).encode(1)
+    foreign = RegistrySerializer(registry.url, "shop.Word", {"type": "string"}).encode("a")
+
+    def send(text, form):
+        return visitor.post(f"/topics/{topic}/produce", **{part: text, f"{part}_format": form})
+
+    for text, form in (("1", "text"), ("1", "int64"), (foreign.hex(), "hex"), (own[:5].hex(), "hex")):
+        assert f"has a schema for its {part}s" in send(text, form).text
+    assert send(own.hex(), "hex").status == 303
+    assert [getattr(each, part) for each in stored(cluster, topic)] == [own]
+
+
 def test_a_schema_under_another_subject_is_found_through_the_records(cluster, registry, visitor):
     first = RegistrySerializer(registry.url, "shop.Count", {"type": "long"}).encode(1)
     topic = filled(cluster, [first])

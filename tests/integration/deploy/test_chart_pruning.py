@@ -398,5 +398,5 @@ async def test_streamctl_in_a_coordinators_pod_uses_the_registry_and_reads_plain
         streamctl("schema", "register", "avro-value", str(tmp_path / "order.avsc"))
         streamctl("produce", "avro", "--schema=avro-value", stdin='{"id": 7}\n')
         assert json.loads(streamctl("consume", "avro", "--exit-at-end")) == {"id": 7}
-    streamctl("produce", "plain", stdin="hello\n")
+    streamctl("produce", "plain", "--no-schema-check", stdin="hello\n")
     assert streamctl("consume", "plain", "--exit-at-end") == "hello\n"

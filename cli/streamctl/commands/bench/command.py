@@ -189,6 +189,8 @@ def _run(
     from streamctl.connection import ask
     from streamkeep_common.seams.real.clock import RealClock
 
+    if writes:
+        _refuse_if_it_has_a_schema(invocation, topic)
     measurement = Measurement(RealClock())
 
     async def measure(cluster: Cluster) -> None:
@@ -209,6 +211,20 @@ def _run(
             _show(invocation, measurement.measured())
         raise
     _show(invocation, measurement.measured())
+
+
+def _refuse_if_it_has_a_schema(invocation: Invocation, topic: str) -> None:
+    """The topic's readers could not decode a benchmark's random records."""
+    from streamctl.contexts.registry_flags import optional_registry
+    from streamctl.contexts.topic_schemas import TopicSchemas
+    from streamctl.errors import CommandError, ExitCode
+
+    registry, timeout_ms = optional_registry(invocation), round(invocation.request_timeout_s * 1_000)
+    if registry and TopicSchemas(registry, f"{topic}-value", timeout_ms=timeout_ms).exist:
+        raise CommandError(
+            f"topic '{topic}' has a schema, which random records do not fit; measure with a topic of its own",
+            ExitCode.USAGE,
+        )
 
 
 def _show(invocation: Invocation, measured: Measured) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -13,7 +14,7 @@ import click
 
 from streamctl.commands.produce.options import FRAMINGS, LINES, ProduceOptions
 from streamctl.completion import topics as complete_topic
-from streamctl.contexts.registry_flags import registry_flags
+from streamctl.contexts.registry_flags import optional_registry, registry_flags
 from streamctl.invocation import F, Invocation, cluster_options, named_values, pass_invocation
 from streamctl.text import counted
 from streamctl.ui.output import emit, note
@@ -90,6 +91,8 @@ is copied as it was stored, unless you have edited it or pass --schema.
 With --schema, each value is JSON as `consume` prints it, and is encoded with that subject's Avro, Protobuf or
 JSON Schema from the context's schema registry. Bytes are base64, and times are ISO 8601. A value is stored
 exactly or refused: an unknown field, or a number that would be rounded, makes the line invalid.
+Without --schema, if the registry has the subject TOPIC-value, each value must already be encoded with one of
+its versions. The same holds for keys and TOPIC-key.
 
 The command stops at the first invalid line and reports its number. All earlier lines are delivered.
 
@@ -208,6 +211,11 @@ def _schema_options(command: F) -> F:
     help=f"Compression codec for batches: {', '.join(CODECS)}.",
 )
 @_schema_options
+@click.option(
+    "--no-schema-check",
+    is_flag=True,
+    help="Do not check keys and values against the topic's schema, as when the registry is down.",
+)
 @registry_flags
 @cluster_options
 @pass_invocation
@@ -222,13 +230,15 @@ def produce(invocation: Invocation, /, *, file: Path | None, **asked: Any) -> No
 
         sending = with_schemas(invocation, sending)
     with nullcontext(sys.stdin.buffer) if file is None else file.open("rb") as source:
-        sender = run(_produce(invocation, sending, source.fileno()))
+        sender = run(_produce(invocation, sending, optional_registry(invocation), source.fileno()))
     if invocation.is_data:
         outcome = {"topic": sending.topic, "acknowledged": sender.acknowledged, "skipped": sender.skipped}
         emit(invocation, outcome)
 
 
-async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: int) -> RecordSender:
+async def _produce(
+    invocation: Invocation, sending: ProduceOptions, registry: Mapping[str, str], descriptor: int
+) -> RecordSender:
     from streamctl.commands.produce.producing import RecordSender
     from streamctl.commands.produce.retention import RetentionWatch
     from streamctl.connection import connected
@@ -256,6 +266,10 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
         if os.isatty(descriptor):
             note(sending.typing_hint)
         reader = sending.reader()
+        # The registry is unavailable while its own topic fails over, so it gets the time of a request.
+        check = sending.schema_check(
+            registry, destination, reader.noun, round(invocation.request_timeout_s * 1_000)
+        )
         with bytes_bar(size_of(descriptor)) as advance:
             sender = RecordSender(
                 producer,
@@ -265,6 +279,7 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
                 retention=retention,
                 advance=advance,
                 due=sending.due,
+                check=check,
             )
             await _send_all(sender, producer, descriptor, reader)
         return sender

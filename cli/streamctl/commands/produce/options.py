@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -13,7 +13,7 @@ from streamctl.ui.output import note
 
 if TYPE_CHECKING:
     from streamctl.commands.produce.destination import Destination
-    from streamctl.formats.rows import RowsReader
+    from streamctl.formats.rows import Rows, RowsReader
     from streamctl.formats.schema_rows import Encoder
     from streamkeep.producer.options import Compression
 
@@ -49,6 +49,7 @@ class ProduceOptions:
     key_message: str | None = None
     key_encoder: Encoder | None = None
     value_encoder: Encoder | None = None
+    no_schema_check: bool = False
 
     @property
     def typing_hint(self) -> str:
@@ -175,6 +176,19 @@ class ProduceOptions:
         if key is None and value is None:
             return reader
         return SchemaRows(reader, key=key, value=value, max_bytes=self._record_room(), skip_bad=self.skip_bad)
+
+    def schema_check(
+        self, registry: Mapping[str, str], destination: Destination, noun: str, timeout_ms: int
+    ) -> Callable[[Rows], Awaitable[Rows]] | None:
+        """Return the check of the keys and values for which the user has not chosen a schema, if any."""
+        if not registry or self.no_schema_check:
+            return None
+        from streamctl.commands.produce.schema_check import SchemaCheck
+
+        parts = [part for part, it in (("key", self.key_schema), ("value", self.schema)) if it is None]
+        return SchemaCheck(
+            registry, destination, parts, noun=noun, skip_bad=self.skip_bad, timeout_ms=timeout_ms
+        ).checked
 
     def _record_room(self) -> int:
         """Return the largest size in bytes that an input record may have.

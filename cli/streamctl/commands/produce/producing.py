@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
@@ -57,6 +57,7 @@ class RecordSender:
         retention: RetentionWatch | None = None,
         advance: Callable[[int], None] | None = None,
         due: Due | None = None,
+        check: Callable[[Rows], Awaitable[Rows]] | None = None,
     ) -> None:
         self._producer = producer
         self._reader = reader
@@ -65,6 +66,7 @@ class RecordSender:
         self._retention = retention
         self._advance = advance
         self._due = due
+        self._check = check
         self._unsettled: asyncio.Queue[_Sent | _Read | None] = asyncio.Queue(MAX_UNSETTLED)
         self._noted: set[str] = set()
         self._refused = 0
@@ -118,6 +120,8 @@ class RecordSender:
             if text not in self._noted:
                 self._noted.add(text)
                 note(text)
+        if rows.values and self._check is not None:
+            rows = await self._check(rows)
         if rows.values:
             target = self._destination.sole_target(rows)
             await (self._send_by_target(rows) if target is None else self._send(target, rows))

@@ -12,7 +12,8 @@ from streamctl.console.codecs import AUTO, parsed
 from streamctl.console.records.scanning import newest_records
 from streamctl.console.subjects import may_read_id, require_read, subject_access
 from streamctl.console.visit import Visit
-from streamctl.contexts.schema_registry import json_writer, registry_admin
+from streamctl.contexts.schema_registry import json_writer
+from streamctl.contexts.topic_schemas import SCHEMA_PREFIX, TopicSchemas, best_sample
 from streamctl.errors import CommandError, ExitCode
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.serializers import SchemaRegistryError
@@ -20,8 +21,6 @@ from streamkeep.serializers import SchemaRegistryError
 if TYPE_CHECKING:
     from streamkeep.serializers.registry.json_writer import JsonWriter
 
-_SCHEMA_PREFIX = b"\0\0"
-"""How a value in a registry's wire format starts, unless its schema id is above 16 million."""
 _AS_TYPED = "to send it as it is typed, choose the format Text"
 
 
@@ -29,15 +28,23 @@ async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
     """Return the bytes for a "key" or "value", as `part` says. Raises CommandError or ValueError.
 
     In the automatic format, the text is JSON for the subject that the user has named, or else for the topic's
-    schema if it has one. If that cannot be known, the text is refused.
+    schema if it has one. If that cannot be known, the text is refused. In another format, the bytes must fit
+    that schema already.
     """
     registry = visit.console.options.registry
     subject, message = (visit.text(f"{part}_{name}").strip() for name in ("subject", "message"))
     if (subject or message) and (form != AUTO or not registry):
         raise _refusal(f"a schema for the {part} needs a schema registry, and the automatic format")
     if form != AUTO:
-        return parsed(text, form, part)
-    sample = _best(await _samples(visit.cluster, visit.topic, part)) if registry or part == "value" else None
+        data = parsed(text, form, part)
+        if registry and not await _fits(
+            registry, f"{visit.topic}-{part}", data, await _samples(visit.cluster, visit.topic, part)
+        ):
+            raise _misfit(visit.topic, part, "choose the format Automatic")
+        return data
+    sample = (
+        best_sample(await _samples(visit.cluster, visit.topic, part)) if registry or part == "value" else None
+    )
     if not registry:
         _refuse_if_it_has_a_schema(sample)
         return text.encode()
@@ -50,7 +57,7 @@ async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
             return text.encode()
         return await _with_schema(visit, schema_id, message, sample, (part, text))
     except SchemaRegistryError as error:
-        raise CommandError(f"nothing was sent, because {error.message}; {_AS_TYPED}") from error
+        raise CommandError(f"nothing was sent, because {error.message}") from error
 
 
 def _refuse_if_it_has_a_schema(sample: bytes | None) -> None:
@@ -64,7 +71,7 @@ def _refuse_if_it_has_a_schema(sample: bytes | None) -> None:
 
 def _framed_id(data: bytes | None) -> int | None:
     """Return the schema id with which a key or value seems to start."""
-    is_framed = data is not None and len(data) > 5 and data.startswith(_SCHEMA_PREFIX)
+    is_framed = data is not None and len(data) > 5 and data.startswith(SCHEMA_PREFIX)
     return int.from_bytes(data[:5]) or None if data and is_framed else None
 
 
@@ -82,31 +89,26 @@ async def check_copy(
         return
     samples = await _samples(visit.cluster, destination, part) + ([stored or b""] if is_same_topic else [])
     if registry:
-        try:
-            fits = await asyncio.to_thread(_fits, registry, f"{destination}-{part}", data, samples)
-        except SchemaRegistryError as error:
-            raise CommandError(f"nothing was sent, because {error.message}") from error
+        fits = await _fits(registry, f"{destination}-{part}", data, samples)
     else:
         used = set(map(_framed_id, samples)) - {None}
         fits = not used or _framed_id(data) in used
     if not fits:
-        raise _refusal(
-            f"topic '{destination}' has a schema for its {part}s, and this {part} was not written with it; "
-            "use that topic's Produce, which encodes JSON with its schema"
-        )
+        raise _misfit(destination, part, "use that topic's Produce")
 
 
-def _fits(registry: Mapping[str, str], subject: str, data: bytes, samples: Sequence[bytes]) -> bool:
-    """A topic's schemas are the versions of its subject, and those of its newest records."""
-    writer = json_writer(registry)
-    if writer.schema_for(subject, _best(samples)) is None:
-        return True
-    if not writer.describe(data):
-        return False
-    if any(each[:5] == data[:5] for each in samples):
-        return True
-    places = registry_admin(registry).places(int.from_bytes(data[:5]), deleted=True)
-    return any(each.subject == subject for each in places)
+async def _fits(registry: Mapping[str, str], subject: str, data: bytes, samples: Sequence[bytes]) -> bool:
+    try:
+        return await asyncio.to_thread(lambda: TopicSchemas(registry, subject, samples).accept(data))
+    except SchemaRegistryError as error:
+        raise CommandError(f"nothing was sent, because {error.message}") from error
+
+
+def _misfit(topic: str, part: str, remedy: str) -> CommandError:
+    return _refusal(
+        f"topic '{topic}' has a schema for its {part}s, and this {part} was not written with it; "
+        f"{remedy}, which encodes JSON with its schema"
+    )
 
 
 async def _schema_id(
@@ -165,8 +167,3 @@ async def _samples(cluster: Cluster, topic: str, part: str) -> list[bytes]:
     with suppress(AuthorizationFailedError):
         return [getattr(each, part) or b"" for each in await newest_records(cluster, topic)]
     return []
-
-
-def _best(samples: Sequence[bytes]) -> bytes | None:
-    """Return one of the samples, preferably one with a schema id."""
-    return max(samples, key=lambda data: (data.startswith(_SCHEMA_PREFIX), bool(data)), default=None)
