@@ -33,6 +33,11 @@ def sentence(text: str) -> str:
     return opening + text[1:] + ("" if text.endswith((".", "?")) or "\n" in text else ".")
 
 
+def code_parts(text: str) -> list[str]:
+    """Split a message so that every second part is what it had in backticks."""
+    return re.split(r"`([^`]+)`", text)
+
+
 def command(*words: object) -> str:
     """Return a streamctl command line, quoted for a shell."""
     return shlex.join(["streamctl", *map(str, words)])
@@ -67,6 +72,7 @@ def environment(root: str = "") -> Environment:
         auto_reload=False,
     )
     templates.filters.update(
+        code_parts=code_parts,
         number=number_text,
         plural=plural,
         rate=rate_text,

@@ -41,8 +41,8 @@ async def answer_access(cluster: Cluster, attempt: CheckAccessRequest) -> Access
         answer = from_any_address(answer, attempt, list(map(acl_from_record, stored)), wide_stars_in(stored))
     # The rules decide on an export of passwords even while they decide nothing else.
     if NOT_ENFORCED in answer.warnings and attempt.operation != EXPORT_USERS:
-        reason = f"ACLs are not enforced. If they were: {answer.result} ({answer.reason})"
-        return answer._replace(allowed=True, reason=reason)
+        otherwise = answer.reason if answer.allowed is None else f"{answer.result} ({answer.reason})"
+        return answer._replace(allowed=True, reason=f"ACLs are not enforced. If they were: {otherwise}")
     return answer
 
 

@@ -19,7 +19,8 @@ def test_a_cluster_that_enforces_no_rules_allows_what_they_deny_and_says_so():
         visitor = Visitor.by_link(running.console.link.url)
         assert "ACLs are not enforced" in words(visitor.get("/access"))
         visitor.post(f"/access/add?{READING}&deny=1")
-        assert words(visitor.get(f"/access/check?{READING}")).startswith("Allowed. ACLs are not enforced")
+        answer = words(visitor.get(f"/access/check?{READING}"))
+        assert answer.startswith("Allowed. ACLs are not enforced") and answer.count("not enforced") == 1
         checked = streamctl(cluster, "acl", "check", "User:eve", "read", "--topic", "t", "-o", "json")
     assert (checked.exit_code, json.loads(checked.stdout)["allowed"]) == (0, True)
     assert "If they were: denied" in checked.stdout
@@ -34,7 +35,8 @@ def test_the_page_asks_for_an_address_that_matters_and_shows_the_warnings_of_the
             visitor = Visitor(ORIGIN, running.console.port)
             visitor.enter(visitor.post("/login", user="admin", password="password"))
             for host, answer in (("", "It depends."), ("127.0.0.1", "Allowed."), ("127.0.0.2", "Denied.")):
-                assert words(visitor.get(f"/access/check?{READING}&host={host}")).startswith(answer)
+                said = words(visitor.get(f"/access/check?{READING}&host={host}"))
+                assert said.startswith(answer) and "`" not in said
             misspelt, warning = READING.replace("eve", "Eve"), "does not match 'User:eve'"
             assert warning in words(visitor.get(f"/access/check?{misspelt}"))
             visitor.post(f"/access/add?{misspelt}&deny=1")

@@ -456,7 +456,7 @@ def test_pages_show_the_age_of_their_data_when_the_cluster_is_gone(page, running
         cluster = testing.Cluster()
         running.call(cluster.__aenter__())
         servers.callback(lambda: running.call(cluster.__aexit__(None, None, None)))
-        other = consoles.enter_context(running_console(cluster.bootstrap))
+        other = consoles.enter_context(running_console(cluster.bootstrap, request_timeout_ms=2_000))
         other.console.cluster.client.coordinators.no_listener_timeout_s = 0.1
         page.goto(other.console.link.url)
         expect(page.locator("main")).to_contain_text("Nothing is flowing yet")

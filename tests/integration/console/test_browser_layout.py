@@ -51,3 +51,19 @@ def test_long_names_hide_nothing_and_forms_keep_their_context(page):  # noqa: F8
     page.goto("/topics")
     submit(page, "Create topic", "Create", name="spaced", settings="retention_ms = 7d")
     expect(page.get_by_role("status").first).to_have_text("Created topic spaced.")
+
+
+def test_a_chart_of_one_sample_spans_a_minute(page):  # noqa: F811
+    page.goto("/")
+    span_s = page.evaluate(
+        """async () => {
+          const figure = document.querySelector("[data-chart]");
+          let plot;
+          window.uPlot = new Proxy(uPlot, { construct: (Plot, given) => (plot = new Plot(...given)) });
+          figure.dataset.chart = JSON.stringify({ unit: "", labels: ["one"], data: [[1799164800], [3]] });
+          document.dispatchEvent(new CustomEvent("htmx:after:swap", { detail: {} }));
+          await new Promise(requestAnimationFrame);
+          return plot.scales.x.max - plot.scales.x.min;
+        }"""
+    )
+    assert span_s == 60

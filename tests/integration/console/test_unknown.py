@@ -204,6 +204,7 @@ def with_a_partition_of_the_offsets_offline(world, running):
     pages = visit_all(log_in(running, "admin"))
     assert "may be missing" in pages["/groups"] and "audit empty" in pages["/groups"]
     assert "may be missing" in pages["/queues"] and "invoicing" in pages["/queues"]
+    assert "at least 1 work queue" in pages["/queues"]
     listed = list_all(world, "admin")["group list"]
     assert listed.exit_code == ExitCode.UNAVAILABLE and f"partition {lost[1]} of" in listed.stderr
     assert "audit" in listed.stdout

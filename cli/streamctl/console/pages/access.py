@@ -67,7 +67,8 @@ async def check(visit: Visit) -> Response:
         groups=groups,
     )
     answer = await answer_access(visit.cluster, attempt)
-    return HTMLResponse(visit.render("parts/decision.html", answer=answer))
+    warnings = [each for each in answer.warnings if each != NOT_ENFORCED]  # The page says that.
+    return HTMLResponse(visit.render("parts/decision.html", answer=answer, warnings=warnings))
 
 
 @section.action("/access/add", shows=None)

@@ -14,6 +14,7 @@ from streamctl.console.previews import shown_field
 from streamctl.console.queue_series import OUTCOMES, STATES, series_key
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.text import formats_of, formatted, preview, whole_text
+from streamctl.console.rendering import number_text
 from streamctl.console.retention import reader_findings
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.summaries import queues_grid
@@ -24,6 +25,7 @@ from streamctl.reports.affected_jobs import letters_to_discard
 from streamctl.reports.facts import letter_facts, letters_end
 from streamctl.reports.schedules import readable_schedules, schedules_table, visible_topics
 from streamctl.reports.table import Table
+from streamctl.reports.unknown import total_text
 from streamctl.text import counted
 from streamkeep import Record
 from streamkeep.errors import AuthorizationFailedError, StreamkeepError, UnknownTopicError
@@ -42,6 +44,7 @@ async def queues(visit: Visit) -> Values:
     found = await reports.list_queues(visit.cluster_with_gaps)
     return {
         "dead": sum(each.dead for each in found),
+        "may_lack_letters": bool(visit.notes) or any(each.is_incomplete for each in found),
         "queues": visit.listing(queues_grid(reports.summary_table(found))),
     }
 
@@ -107,7 +110,9 @@ def _charts(visit: Visit, info: QueueInfo) -> list[Chart]:
     unfinished = sum(getattr(info, state) for states in STATES.values() for state in states)
     rate = history.latest(series_key(line, info.queue) for line in OUTCOMES)
     return [
-        chart("Unfinished jobs", f"{unfinished:,}", STATES),
+        chart(
+            "Unfinished jobs", total_text([unfinished], number_text, is_whole=not info.is_incomplete), STATES
+        ),
         chart("Outcomes per second", rate_text(rate), OUTCOMES),
     ]
 

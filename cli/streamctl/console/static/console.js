@@ -201,7 +201,7 @@ function seriesOptions(chart, label, index) {
   const stroke = color(`--series-${index + 1}`);
   const format = chart.unit === "bytes" ? bytesText : exact.format;
   const value = (_plot, number) => (number == null ? "" : format(number) + (chart.bars ? " records" : ""));
-  const series = { label, stroke, value, width: 1.5, points: { show: false } };
+  const series = { label, stroke, value, width: 1.5, points: { show: ({ data: [times] }) => !chart.bars && times.length === 1 } };
   if (chart.bars) return { ...series, fill: `${stroke}b0`, width: 0, paths: uPlot.paths.bars({ align: 1, gap: 2, size: [1, Infinity] }) };
   return chart.labels.length === 1 ? { ...series, fill: `${stroke}1c` } : series;
 }
@@ -217,7 +217,8 @@ function plotOptions(element, chart) {
     cursor: { y: false, sync: { key: "time" }, drag: { x: chart.bars, setScale: false }, points: { show: !chart.bars ? undefined : () => document.createElement("div") } },
     legend: { markers: { width: 0, fill: (_plot, index) => color(`--series-${index}`) } },
     scales: {
-      x: { range: (_plot, first, last) => [chart.bars ? first : Math.min(first, last - 60), last] },
+      // uPlot would stretch a single sample to years, so the range comes from the samples themselves.
+      x: { range: ({ data: [times] }, first, last) => (chart.bars ? [first, last] : [Math.min(times[0], times.at(-1) - 60), times.at(-1)]) },
       y: { range: (_plot, _least, most) => [0, Math.max(most * 1.1, 4)] },
     },
     axes: [
