@@ -310,8 +310,7 @@ class SinkRun:
                 await self._writer.write(span, records, commit_plan)
             except Exception:
                 if self._writer.is_encoding_refused and buffer.plan is None:
-                    if earlier := await self._write_before_refusal(buffer, span, records):
-                        raise earlier from None
+                    await self._write_before_refusal(buffer, span, records)
                 elif self._writer.written_end > span.start:
                     # Otherwise every retry would repeat the parts before the one that keeps failing.
                     await self._commit(buffer, self._writer.written_end, self._metadata)
@@ -334,11 +333,11 @@ class SinkRun:
 
     async def _write_before_refusal(
         self, buffer: PartitionBuffer, span: Range, records: Sequence[Record]
-    ) -> Refused | None:
+    ) -> None:
         """Write the records before the first that the sink refuses, by halves.
 
         The remedy, such as a transform that renames a field, is meant only for that record and later ones.
-        Unless it is the last, its own refusal is returned, since that of the whole may be about a later one.
+        Unless it is the last, its own refusal is raised, since that of the whole may be about a later one.
         """
         refusal = None
         while middle := len(records) // 2:
@@ -352,7 +351,8 @@ class SinkRun:
             else:
                 await self._commit(buffer, head.end, self._metadata)
                 span, records = span._replace(start=head.end), records[middle:]
-        return refusal
+        if refusal:
+            raise refusal from None
 
     def _update_status(self) -> None:
         owned = self._input.owned()

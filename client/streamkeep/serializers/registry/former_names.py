@@ -109,7 +109,7 @@ def _avro_histories(
     names = _linked(type_name, [{each.name, *each.aliases} for each in records])
     is_union = own.type.kind == "union"
     fields = [it for each in records if each.name in names or not is_union for it in _avro_fields(each)]
-    siblings = defaultdict(list)
+    siblings: defaultdict[str, list[_Field]] = defaultdict(list)
     for version in usual:
         for each in _avro_records(version.type):
             siblings[each.name] += _avro_fields(each)

@@ -5,11 +5,12 @@ A key's records are in one partition, so a copy replaces exactly the earlier fil
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from streamkeep.connect import Partition, Record, Refused
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.connect.connectors.files.writing.table_renames import table_of
 
 _CHANGES = (b"u", b"d")
 
@@ -30,15 +31,10 @@ def note_copies(
     `has_keys` says that rows get the metadata columns. Once such a folder has an update or a deletion, its
     readers must take each key's last record anyway, and for them a second copy repeats nothing.
     """
-    found, previous = [], None
-    for position, record in enumerate(records):
+    found = []
+    for position, table, headers in _runs_of_tables(records):
         if has_keys and folder.has_changes:
             break
-        if not record.headers or record.headers == previous:
-            continue
-        previous, headers = record.headers, dict(record.headers)
-        if "lsn" not in headers or not (table := _text(headers.get("source"))):
-            continue
         folder.has_changes |= has_keys and headers.get("op") in _CHANGES
         key, (copy, _, reason) = f"{partition}/{table}", _text(headers.get("copy")).partition(" ")
         # Files from before the catalog may have rows of any table.
@@ -59,6 +55,15 @@ def refusal(copy: SecondCopy, partition: Partition, location: str, *, has_keys: 
         "they have rows of other tables or of removed partitions, which the copy lacks. If the folder's "
         f'readers {readers}, instead set `on_second_copy = "append"`'
     )
+
+
+def _runs_of_tables(records: Sequence[Record]) -> Iterator[tuple[int, str, dict[str, bytes | None]]]:
+    """Yield the position, table and headers of each run of a table's records that have equal headers."""
+    previous = None
+    for position, record in enumerate(records):
+        if record.headers and record.headers != previous and (table := table_of(record)):
+            yield position, table, dict(record.headers)
+        previous = record.headers
 
 
 def _text(header: bytes | None) -> str:

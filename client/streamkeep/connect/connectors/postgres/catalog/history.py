@@ -71,19 +71,14 @@ def column_changes(old: History, table: Definition, is_published: Callable[[str]
     """Describe the changes to columns after which existing rows may differ from their records."""
     before = {each.number: each for each in old.columns if not each.is_dropped}
     is_rewritten = bool(_rewritten(old, table))
-    unseen = set(range(old.last_number + 1, table.last_number)) - {each.number for each in table.attributes}
     for new in table.attributes:
         known = before.pop(new.number, None)
         if not (is_published(new.name) or (known and is_published(known.name))):
             continue
         if known:
             yield from _changes_of(known, new, is_rewritten=is_rewritten)
-        elif new.is_sent and (is_rewritten or any(new.name in each.filled for each in table.leaves)):
-            yield f"column {new.name} was added with values"
-        elif any(number < new.number for number in unseen):
-            yield f"column {new.name} may have been dropped and added again"
-        elif new.is_sent and new.name in old.retired_names:
-            yield f"column {new.name} has the name of an earlier one"
+        else:
+            yield from _effects_of_adding(new, old, table, is_rewritten=is_rewritten)
     yield from (
         f"column {each.name} was dropped"
         for each in before.values()
@@ -122,6 +117,18 @@ def with_leaves(old: History, table: Definition, streamed: Iterable[Heap], now: 
 
 def _rewritten(old: History, table: Definition) -> set[int]:
     return drift.rewritten((each.heap for each in old.leaves), (each.heap for each in table.leaves))
+
+
+def _effects_of_adding(
+    new: Attribute, old: History, table: Definition, *, is_rewritten: bool
+) -> Iterator[str]:
+    unseen = set(range(old.last_number + 1, table.last_number)) - {each.number for each in table.attributes}
+    if new.is_sent and (is_rewritten or any(new.name in each.filled for each in table.leaves)):
+        yield f"column {new.name} was added with values"
+    elif any(number < new.number for number in unseen):
+        yield f"column {new.name} may have been dropped and added again"
+    elif new.is_sent and new.name in old.retired_names:
+        yield f"column {new.name} has the name of an earlier one"
 
 
 def _changes_of(old: Attribute, new: Attribute, *, is_rewritten: bool) -> Iterator[str]:
