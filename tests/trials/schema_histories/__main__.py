@@ -25,6 +25,17 @@ def report(case):
     print(f"    repeat it with: make trial NAME=schema-histories FROM={case.seed} SEEDS=1")
 
 
+def summarize(cases):
+    for kind in sorted({each.history.kind for each in cases}):
+        print(f"  {kind}: {totals([each for each in cases if each.history.kind == kind])}")
+    changes = sum((each.history.changes for each in cases), Counter())
+    for title, wanted in (("made", True), ("refused", False)):
+        print(
+            f"{title}: { {name: n for (name, is_made), n in sorted(changes.items()) if is_made == wanted} }"
+        )
+    print(f"stops: {dict(Counter(stop for each in cases for stop in each.stops))}")
+
+
 def main(first, count):
     cases, kills, started_s = [], 0, time.perf_counter()
     for start in range(first, first + count, SEEDS_PER_BATCH):
@@ -35,14 +46,7 @@ def main(first, count):
                 report(case)
         print(f"seeds {seeds[0]} to {seeds[-1]}: {totals(batch)}", flush=True)
         cases, kills = cases + batch, kills + batch_kills
-    for kind in sorted({each.history.kind for each in cases}):
-        print(f"  {kind}: {totals([each for each in cases if each.history.kind == kind])}")
-    changes = sum((each.history.changes for each in cases), Counter())
-    for title, wanted in (("made", True), ("refused", False)):
-        print(
-            f"{title}: { {name: n for (name, is_made), n in sorted(changes.items()) if is_made == wanted} }"
-        )
-    print(f"stops: {dict(Counter(stop for each in cases for stop in each.stops))}")
+    summarize(cases)
     print(f"{count} histories: {totals(cases)}; {kills} kills; {time.perf_counter() - started_s:.0f} s")
     return any(each.verdict == "wrong" for each in cases)
 

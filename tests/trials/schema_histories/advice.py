@@ -12,6 +12,10 @@ def follow(copy, error):
 
     Of several, it takes a new column first. One column for values of two meanings has no right sum.
     """
+    return _alter_table(copy, error) or _move_files(error) or _change_definition(copy, error)
+
+
+def _alter_table(copy, error):
     if statement := re.search(r"ALTER TABLE [^;]*;", error):
         try:
             copy.connection.execute(statement[0])
@@ -21,10 +25,18 @@ def follow(copy, error):
             if renamed := re.search(r'RENAME (?:COLUMN )?"?(\w+)"? TO "?(\w+)', statement[0]):
                 copy.new_names.setdefault(renamed[1], []).append(renamed[2])
             return "alter the table"
+    return None
+
+
+def _move_files(error):
     if files := re.search(r"move the files `(.*?)` out of `(.*?)`", error):
         for each in list(Path(files[2]).rglob(files[1])):
             each.unlink()
         return "move the files"
+    return None
+
+
+def _change_definition(copy, error):
     if entry := re.search(r"both be '(\w+)'\. To keep them apart, put `(.*?)`", error):
         ((old, new),) = tomllib.loads(entry[2]).items()
         renames = (each["fields"] for each in copy.definition["transform"])
