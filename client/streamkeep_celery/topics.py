@@ -336,6 +336,7 @@ class Topics:
                 return False
             with Consumer(self._client, reset="earliest", idle_timeout_ms=LAST_RECORDS_MS) as watcher:
                 # No request deletes a topic only if it is empty. So it is read until it is gone.
+                watcher.member.waits_when_stuck = False  # An error would discard the latecomers.
                 watcher.assign(ends)
                 if not _soon(lambda: None not in map(watcher.lag, ends)) or any(map(watcher.lag, ends)):
                     return False

@@ -81,7 +81,9 @@ class Consumer(Generic[K, V]):
     null_headers        return None for a header with a null value (by default b"").
     idle_timeout_ms     end the iteration after this long without a record; iterating again resumes it. Does
                         not apply with `until`. A member that has just joined its group first waits up to
-                        3 s for partitions. By default iteration waits indefinitely.
+                        3 s for partitions. By default iteration waits indefinitely. A partition that is not
+                        known to have been read to its end is not idle: the read waits for
+                        `request_timeout_ms` more, which outlasts a failover, and then raises TimedOutError.
     request_timeout_ms  the timeout of `subscribe`, `assign`, `seek`, `commit` and offset lookups (default:
                         the client's request timeout, 30000).
 

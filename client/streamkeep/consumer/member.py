@@ -34,6 +34,7 @@ from streamkeep.consumer.group.loops import Outcome, ReadingTask
 from streamkeep.consumer.group.reading import GroupReading, OnNotice
 from streamkeep.consumer.group.starts import GivenStarts, ago_ms, no_offset
 from streamkeep.consumer.group.subscription import Hook, Topics, subscription_of
+from streamkeep.consumer.idleness import Idleness
 from streamkeep.consumer.interceptors import intercept
 from streamkeep.consumer.metrics import ConsumerCounts, ConsumerMetrics
 from streamkeep.consumer.options import (
@@ -135,6 +136,8 @@ class Member:
         self.is_closed = False
         self.warns_of_deletions = True
         """Unset by sinks and Streams, which judge for themselves whether they have missed tombstones."""
+        self.waits_when_stuck = True
+        """Unset by readers that use `idle_timeout_ms` only to poll, and look for stalls themselves."""
         self.group: GroupReading | None = None
         """Set while the consumer is subscribed."""
         self.commits: GroupCommits | None = None
@@ -650,8 +653,8 @@ class Member:
 
     async def next_batch(self, on_notice: OnNotice | None = None) -> AnyBatch | None:
         """Return the next batch. If the application was reading a batch record by record, its remaining
-        records come first. Returns None after `idle_timeout_ms` without records. Rebalances are reported to
-        `on_notice`, which defaults to `run_hook`.
+        records come first. Returns None after `idle_timeout_ms` without records, unless the read is stuck
+        (see `idleness`). Rebalances are reported to `on_notice`, which defaults to `run_hook`.
         """
         for _ in range(_CANCELLATION_TURNS):
             if not self._is_shared():
@@ -663,23 +666,37 @@ class Member:
         try:
             self.cursor.put_back_records()
             idle_ms = self.options.idle_timeout_ms
-            if idle_ms is not None and self.group is not None:
+            if idle_ms is None:
+                return await self._next_batch_by(None, on_notice)
+            if self.group is not None:
                 await self.group.finish_joining()
-            deadline_s = None if idle_ms is None else asyncio.get_running_loop().time() + idle_ms / 1_000
-            while await self._admit(on_notice, deadline_s):
+            loop = asyncio.get_running_loop()
+            idleness = Idleness(loop.time(), idle_s=idle_ms / 1_000, patience_s=self._timeout_s)
+            while (batch := await self._next_batch_by(idleness.deadline_s, on_notice)) is None:
                 fetcher = self._running()
-                taken = await self._take()
-                batch = None if taken is None else self._prepare_next(taken)
-                if batch is not None:
-                    if self._deliver([batch]):
-                        return batch
-                    self.put_back(batch)
-                elif taken is None and not await _wait_until(deadline_s, fetcher):
+                readers = fetcher.readers.values() if self.waits_when_stuck else ()
+                if not idleness.extend(
+                    loop.time(), readers, progress=(fetcher.moves, self._counts.throttled_ms)
+                ):
                     break
-            return None
+            return batch
         finally:
             if self._waiting is task:
                 self._waiting = None
+
+    async def _next_batch_by(self, deadline_s: float | None, on_notice: OnNotice | None) -> AnyBatch | None:
+        """Return the next batch, or None if there is none by the deadline, in event loop time."""
+        while await self._admit(on_notice, deadline_s):
+            fetcher = self._running()
+            taken = await self._take()
+            batch = None if taken is None else self._prepare_next(taken)
+            if batch is not None:
+                if self._deliver([batch]):
+                    return batch
+                self.put_back(batch)
+            elif taken is None and not await _wait_until(deadline_s, fetcher):
+                break
+        return None
 
     async def poll(self) -> tuple[AnyBatch, ...]:
         """Return the next batches for the blocking consumer, or an empty tuple after `idle_timeout_ms`.

@@ -129,6 +129,7 @@ class RangeReader:
         if not ends:
             return
         with Consumer(client, fetch_buffer_bytes=buffer_bytes, idle_timeout_ms=_POLL_MS) as consumer:
+            consumer.member.waits_when_stuck = False
             consumer.assign({partition: ranges[partition].start for partition in ends})
             while ends:
                 batches = self._wait(consumer, ends)

@@ -116,6 +116,7 @@ async def follow(consumer: Consumer, starts: Offsets, sink: Sink, discovery: Par
     has arrived for the consumer's `idle_timeout_ms`. If a topic is deleted, it is skipped if the user's
     selection includes a pattern. Otherwise UnknownTopicError is raised.
     """
+    consumer.member.waits_when_stuck = False
     await consumer.assign(starts)
     examined = -1
     async with discovery.running():

@@ -152,6 +152,7 @@ async def _follow(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]
     partitions, notes = await partitions_of(cluster, query)
     examined = skipped = shown = 0
     async with consumer_of(cluster, idle_timeout_ms=round(UPDATE_INTERVAL_S * 1_000)) as consumer:
+        consumer.member.waits_when_stuck = False
         await consumer.assign(await consumer.end_offsets(partitions))
         yield Found([], notes=notes)
         ends, held = dict[TopicPartition, int](), list[str]()
