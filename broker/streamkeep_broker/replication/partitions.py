@@ -286,7 +286,7 @@ class Partitions:
         partition = self._partitions[key] = self._make_partition(hosted.log)
         partition.is_internal = topic.internal
         partition.log.is_compaction_held = stops_compaction(topic.hold)
-        if hosted.is_lost:
+        if hosted.is_lost or (hosted.log.is_doubted and not hosted.log.defects):
             self._reports.damaged(partition, Damage.LOST)
         elif hosted.log.defects:
             self._reports.damaged(partition)

@@ -28,7 +28,7 @@ class Damage(Enum):
     NONE = "none"
     CORRUPT = "corrupt"
     LOST = "lost"
-    """The files are gone, and the log is empty but valid."""
+    """The log is valid, but its files were lost and it is empty, or recovery may have truncated too much."""
 
 
 @dataclass(slots=True)

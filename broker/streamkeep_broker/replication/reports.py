@@ -157,7 +157,7 @@ class ReplicaReports:
         """Build the report that tells the coordinator where the replica's log ends and if it is damaged."""
         # The records after a hole count for an election, because a leader fills its holes from the others.
         log, trouble = partition.log, self._troubles[partition]
-        lacks_end = any(defect.offset >= log.log_end_offset for defect in log.defects)
+        lacks_end = log.is_doubted or any(defect.offset >= log.log_end_offset for defect in log.defects)
         return ReplicaReport(
             topic_id=log.topic_id,
             partition=log.partition,

@@ -107,6 +107,7 @@ class LogScan:
         """Scan one segment. Return False if the log ends here because a crash left an incomplete write."""
         bases = self._files.bases
         if self.segments and not self._joins(self.segments[-1], bases[number]):
+            self._doubt_unless_unsealed(self.segments[-1])
             self._drop_segments(number)
             return False
         if self.segments and not self._findings.defects:
@@ -121,6 +122,7 @@ class LogScan:
             elif not item.is_unreadable and self._is_torn(
                 segment, offset=item.offset, followed=item.following is not None, whole=item.is_whole
             ):
+                self._doubt_unless_unsealed(segment)
                 self._cut(segment, item)
                 return False
             else:
@@ -165,6 +167,21 @@ class LogScan:
             followed=followed,
             sealed=any(self._files.is_sealed(base) for base in bases if base >= segment.base_offset),
             whole=whole,
+        )
+
+    def _doubt_unless_unsealed(self, torn: Segment) -> None:
+        """Mark the log as doubted if the segment that seems torn has rolled, and has no offset index.
+
+        Only that file's name says whether the segment was sealed. A power cut may have lost the name of a new
+        index, or a sealed segment may have been damaged and its index removed. Stopping would be wrong in the
+        first case, and trusting the shorter log in the second, so the other replicas decide.
+        """
+        if torn.base_offset == self._files.bases[-1] or self._files.is_being_sealed(torn.base_offset):
+            return
+        self._files.mark_doubted()
+        self._findings.notes.append(
+            f"{torn.path} is incomplete and has no index, so the truncated records may have been "
+            "acknowledged; any other replica is preferred to this one"
         )
 
     def _keep(self, segment: Segment, damage: Damage) -> None:

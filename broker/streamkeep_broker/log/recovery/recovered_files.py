@@ -10,8 +10,10 @@ from pathlib import Path
 
 from streamkeep_broker.log.producers.producer_snapshot import BrokenSnapshotError, decode_snapshot
 from streamkeep_broker.log.segment.files import (
+    DOUBTED_NAME,
     INCOMPLETE_NAME,
     LOG_SUFFIX,
+    OPEN_INDEX_SUFFIX,
     SEGMENT_SUFFIXES,
     SNAPSHOT_SUFFIX,
     START_SUFFIX,
@@ -42,6 +44,8 @@ class RecoveredFiles:
         """The base offsets of the remaining segments, in ascending order."""
         self.names_changed = False
         """Whether a file was removed or renamed, so that the directory must be synced."""
+        self.is_doubted = DOUBTED_NAME in self._names
+        """Whether a marker says that what recovery has truncated may have been acknowledged."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -143,6 +147,16 @@ class RecoveredFiles:
     def is_sealed(self, base_offset: int) -> bool:
         """Return whether the segment is sealed, which means that it was completely flushed."""
         return is_sealed(self._disk, self.directory, base_offset)
+
+    def is_being_sealed(self, base_offset: int) -> bool:
+        """Return whether the segment's offset index still has the name that a roll gives it."""
+        return self._disk.exists(offset_path(self.directory, base_offset, OPEN_INDEX_SUFFIX))
+
+    def mark_doubted(self) -> None:
+        """Create the marker durably, because the truncation that follows removes the reason for doubt."""
+        self._disk.open(self.directory / DOUBTED_NAME, create=True).close()
+        self.sync_names()
+        self.is_doubted = True
 
     def seal(self, segment: Segment) -> None:
         """Sync the segment and mark it as completely flushed (sealed), unless it already is."""

@@ -55,6 +55,8 @@ class RecoveredLog:
     """
     was_torn: bool = False
     """Whether an incomplete write was truncated."""
+    is_doubted: bool = False
+    """Whether what this or an earlier recovery truncated may have been acknowledged."""
     defects: list[Defect] = field(default_factory=list)
     hole: str = ""
     """What `closed_segments` has found. It is asked only when the broker starts."""
@@ -239,6 +241,7 @@ class _Recovery:
             compacted=compacted,
             cut_epoch=cut_epoch,
             was_torn=self._findings.was_torn,
+            is_doubted=self._files.is_doubted,
             defects=self._findings.defects,
             notes=self._findings.notes,
         )

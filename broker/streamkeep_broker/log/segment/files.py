@@ -57,6 +57,7 @@ COPIED_COMPACTION_NAME = "compaction-copied"
 REPLACE_NAME = "replace-segments"
 FULL_TRUNCATION_NAME = "begin-anew"
 LOST_NAME = "lost"
+DOUBTED_NAME = "doubted"
 INCOMPLETE_NAME = "incomplete"
 CUT_EPOCH_NAME = "mirror"
 
