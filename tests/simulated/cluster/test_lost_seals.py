@@ -1,9 +1,11 @@
-"""A cut segment that has lost its index looks like a torn write, so its replica defers to the others."""
+"""Damage before the next checkpoint can look like a torn write or a deletion, but must not spread."""
 
 import asyncio
 
 import pytest
 
+from streamkeep_broker.log.recovery.checkpoints import BEGINNING, write_checkpoints
+from streamkeep_broker.log.segment.files import SEGMENT_SUFFIXES
 from tests.simulated.cluster.test_mending import BROKERS, RECORDS, T, play
 from tests.trials.replication.status import partition_of
 
@@ -87,5 +89,24 @@ def test_a_power_cut_that_leaves_the_same_files_on_every_broker_needs_no_operato
         await asyncio.sleep(20)
         assert not await scene.advice()
         assert not any(is_doubted(scene, broker) for broker in holders)
+
+    play(story, **ONLY_SEALS)
+
+
+@pytest.mark.parametrize("suffixes", [(".log",), SEGMENT_SUFFIXES], ids=["segment", "all-files"])
+def test_a_first_segment_that_is_lost_soon_after_a_copy_is_not_taken_for_deleted(suffixes):
+    async def story(scene):
+        await scene.fill()
+        leader = (await partition_of(scene.admin, T)).leader
+        kill_all(scene)
+        disk, first = scene.cluster.brokers[leader].disk, scene.segments(leader)[0]
+        write_checkpoints(disk, first.parent.parent, {first.parent.name: BEGINNING})  # as a quarantine does
+        for suffix in suffixes:
+            disk.remove_file(first.with_suffix(suffix))
+        await asyncio.sleep(20)
+        for broker in sorted(BROKERS, key=lambda each: each != leader):
+            await scene.cluster.start_broker(broker)
+            await asyncio.sleep(5)
+        await scene.is_whole()
 
     play(story, **ONLY_SEALS)

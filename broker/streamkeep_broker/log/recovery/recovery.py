@@ -17,10 +17,11 @@ from streamkeep_broker.log.cut_epoch import read_cut_epoch
 from streamkeep_broker.log.full_truncation import finish_full_truncation
 from streamkeep_broker.log.leader_epochs import LeaderEpochs
 from streamkeep_broker.log.producers.producer_states import ProducerStates
-from streamkeep_broker.log.recovery.checkpoints import Checkpoint
+from streamkeep_broker.log.recovery.checkpoints import Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.log_scan import Findings, LogScan
 from streamkeep_broker.log.recovery.recovered_files import RecoveredFiles
 from streamkeep_broker.log.recovery.recovered_states import RecoveredStates
+from streamkeep_broker.log.sealed_text import BrokenSealError
 from streamkeep_broker.log.segment.files import INCOMPLETE_NAME, UNREADABLE, Files
 from streamkeep_broker.log.segment.frame_walk import BadFrameError
 from streamkeep_broker.log.segment.segment import Defect, Segment
@@ -258,12 +259,27 @@ class _Recovery:
         """
         known = max([self._checkpoint.log_start_offset, *self._files.promised_starts()])
         first = self._segments[0]
-        # The journal's floor does not count: after a full truncation, only the files know the new start.
-        if first.base_offset <= known or self._checkpoint.durable_floor <= known:
+        if first.base_offset > known >= self._checkpoint.durable_floor:
+            # After a full truncation, only the files know the new start, whatever the journal's floor.
+            known = max(known, self._first_written_offset())
+        if first.base_offset <= known:
             return max(self._checkpoint.log_start_offset, first.base_offset)
         reason = "the segments before this one are missing"
         self._findings.add_defect(Defect(first.path, 0, 0, known, reason))
         return known
+
+    def _first_written_offset(self) -> int:
+        """Return where the log began when it was last emptied, or else its first segment's offset.
+
+        The leader epoch file tells, because it is synced before a segment is sealed. It does not follow
+        retention, though, so it proves nothing if the checkpoint that records deletions is lost.
+        """
+        try:
+            has_checkpoint = self._path.name in read_checkpoints(self._disk, self._path.parent)
+        except BrokenSealError:
+            has_checkpoint = False
+        starts = self._states.epochs.starts
+        return starts[0].start_offset if starts and has_checkpoint else self._segments[0].base_offset
 
     def _wipe(self, log_start_offset: int) -> None:
         """Remove all segments and restart the log at `log_start_offset`, which is past its last record."""
