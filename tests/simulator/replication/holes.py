@@ -158,7 +158,8 @@ def _lose_in(
     history, holes = world.judge.histories[partition.topic_id, partition.partition], 0
     for host in hosts:
         closed = _closed_segments(host, history.name)
-        # A cut in the newest segments is told from a torn write only by the names of their offset indexes.
+        # Without these names, a cut looks like a torn write and takes the later segments too, which may be
+        # the last intact copies of other replicas' holes. See `test_lost_seals`.
         seals = {each.path.with_suffix(files.INDEX_SUFFIX) for each in closed[-2:]}
         if closed and rng.random() < 0.4:
             index = rng.choice(closed).path.with_suffix(rng.choice(INDEXES))
