@@ -31,5 +31,7 @@ def refuse_if_changed(shown: Fingerprint, facts: Facts, *, advice: str) -> None:
     """Raise StalePreviewError, naming what has changed, unless `facts` are those that were shown."""
     now = fingerprint(facts)
     if changed := [name for name in shown | now if shown.get(name) != now.get(name)]:
+        # What only came or went, such as the id under which a deleted topic is listed, follows from the rest.
+        changed = [name for name in changed if name in shown and name in now] or changed
         names = ", ".join(changed[:_MAX_NAMED]) + (" and more" if len(changed) > _MAX_NAMED else "")
         raise StalePreviewError(f"nothing was done, because {names} changed after the preview; {advice}")

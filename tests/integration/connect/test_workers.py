@@ -1,6 +1,7 @@
 import pytest
 
 from streamctl.errors import ExitCode
+from streamkeep import blocking
 from streamkeep.testing import Cluster
 from tests.integration.connect.samples import Archiver
 from tests.support.cli.connect import SAMPLES, Operator, suspended, wait_until, worker_pid
@@ -38,6 +39,8 @@ def test_a_connectors_life_on_a_worker(cluster, operator, tmp_path, monkeypatch)
     worker = operator.start("worker")
     wait_until(lambda: operator.data("offsets", "shop") == [{"part": "", "offset": 3}])
     (task,) = operator.wait_for("running")
+    with blocking.Admin(cluster.bootstrap) as admin:  # An offset would make the workers' group look stuck.
+        assert admin.list_group_offsets(["connect"]).values_or_raise() == {"connect": {}}
 
     operator("pause", "shop")
     paused = operator.data("status", "shop")

@@ -70,8 +70,8 @@ class Host:
             group=group,
             client_id=self.name,
             session_timeout_ms=timeout_ms,
-            start="latest",
-            reset="latest",
+            start="earliest",  # Any other start is stored as an offset, from which a false lag would grow.
+            reset="earliest",
         ) as consumer:
             await consumer.subscribe(CONTROL_TOPIC)
             polling = start_task(_keep_polling(consumer))
