@@ -273,7 +273,8 @@ def test_pages_stay_current_or_say_unknown_when_the_console_loses_its_account(wo
             visitor = log_in(running, "admin")
             assert "lacks describe" not in visit_all(visitor)["/"]
             admin.delete_user("console")
-            wait_until(lambda: running.sample() or running.console.sampler.error)
+            sampler = running.console.sampler  # Beside a poll of our own, an earlier one could end later.
+            wait_until(lambda: running.call(sampler.refresh()) or (sampler.error and sampler.is_refused))
             admin.create_user("newcomer", PASSWORD)
             pages = visit_all(visitor)
     assert "newcomer" in pages["/access"] and "refuses the console's own account" in pages["/access"]
