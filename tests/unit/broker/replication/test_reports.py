@@ -81,6 +81,7 @@ class Replica:
     name = "t-0"
     partition_epoch = 5
     log = SimpleNamespace(
+        is_doubted=False,
         topic_id=bytes(16),
         partition=0,
         log_end_offset=0,
