@@ -86,7 +86,7 @@ class Replica:
         partition=0,
         log_end_offset=0,
         defects=(),
-        leader_epochs=SimpleNamespace(at=lambda _offset: 0),
+        last_epoch=0,
     )
 
 
