@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
+from streamkeep_broker.log.compaction.extent import write_extent
 from streamkeep_broker.log.compaction.replacement import (
     Replacement,
     carry_out,
@@ -111,6 +112,19 @@ class LogRebuilder:
             raise StorageFailedError(f"{log!r} has changed since it was found damaged")
         work = partial(_swap_in_mended, self._disk, log, mended)
         await self._rebuild(log_dir, log, checkpoint_of(log), work)
+
+    async def mark_dirty(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+        """Durably lower the log's `cleaned_end`. See `LogManager.mark_dirty`."""
+        await self._carry_out(log_dir, log, partial(self._mark_dirty, log_dir, log, offset))
+
+    async def _mark_dirty(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+        cleaned_end = min(log.compacted.cleaned_end, offset)
+        write = partial(write_extent, self._disk, log.path, log.compacted._replace(cleaned_end=cleaned_end))
+        try:
+            await log_dir.volume.run_blocking(write)
+        except OSError as error:
+            raise log_dir.write_failed(error) from error
+        log.compacted = log.compacted._replace(cleaned_end=cleaned_end)
 
     async def discard_cleaned(self, log_dir: OpenDirectory, log: PartitionLog) -> None:
         """Delete the temporary files of an abandoned compaction.

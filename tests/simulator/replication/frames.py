@@ -56,5 +56,8 @@ class LogFiles:
             except CorruptBatchError:
                 self.is_broken = True
                 break
-            frames.append(StoredFrame(header, frame))
+            # A repair writes these in place of deleted records, so the log counts as beginning after them.
+            is_padding = not (header.record_count or header.append_time_ms)
+            if not is_padding or header.next_offset > self.log.log_start_offset:
+                frames.append(StoredFrame(header, frame))
             position += len(frame)

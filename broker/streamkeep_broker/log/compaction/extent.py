@@ -61,6 +61,12 @@ def encode_extent(extent: Extent) -> bytes:
     return seal([_TITLE, *map(str, extent)])
 
 
+def write_extent(disk: Disk, directory: Path, extent: Extent) -> None:
+    """Durably replace both state files, as is needed to lower an offset. Blocking; raises OSError."""
+    for name in (COPIED_COMPACTION_NAME, COMPACTION_NAME):
+        disk.write_file(directory / name, encode_extent(extent))
+
+
 def recover_extent(
     disk: Disk, directory: Path, segments: Sequence[Segment], *, scanned: Extent, notes: list[str]
 ) -> Extent:

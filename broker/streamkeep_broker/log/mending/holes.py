@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
@@ -21,6 +22,8 @@ from streamkeep_broker.log.segment.frame_walk import Frame
 from streamkeep_broker.log.segment.segment_index import SegmentIndex
 from streamkeep_broker.log.segment.segment_scan import SegmentScan
 from streamkeep_common.errors import CorruptLogError
+from streamkeep_common.limits import MAX_RECORDS_PER_BATCH
+from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_common.seams import Disk
 
 
@@ -40,8 +43,24 @@ class Hole(NamedTuple):
     """Whether `offset` is the log start, which may lie inside a batch."""
 
 
-def parts_of(disk: Disk, directory: Path, segment: SegmentFile) -> list[Intact | Hole] | None:
-    """Return the parts that make up a segment, in order, or None if it is undamaged. Raises OSError."""
+def parts_of(
+    disk: Disk, directory: Path, segment: SegmentFile, start_offset: int
+) -> list[Intact | Hole] | None:
+    """Return the parts that make up a segment, in order, or None if it is undamaged. Raises OSError.
+
+    If there is a hole among the deleted records, below `start_offset`, then the first part covers them all.
+    """
+    parts = _scan(disk, directory, segment, 0)
+    if parts is not None and has_hole_below(parts, start_offset):
+        return _scan(disk, directory, segment, start_offset)
+    return parts
+
+
+def has_hole_below(parts: Sequence[Intact | Hole], offset: int) -> bool:
+    return any(isinstance(part, Hole) and part.offset < offset for part in parts)
+
+
+def _scan(disk: Disk, directory: Path, segment: SegmentFile, start_offset: int) -> list[Intact | Hole] | None:
     base_offset, end_offset, size = segment
     path = offset_path(directory, base_offset, LOG_SUFFIX)
     parts: list[Intact | Hole] = []
@@ -50,7 +69,7 @@ def parts_of(disk: Disk, directory: Path, segment: SegmentFile) -> list[Intact |
         size = min(size, disk.file_size(path))
         with closing(disk.open(path)) as file:
             for item in SegmentScan(file, size=size, base_offset=base_offset).items():
-                if isinstance(item, Frame) and item.header.next_offset <= end_offset:
+                if isinstance(item, Frame) and start_offset < item.header.next_offset <= end_offset:
                     _add(parts, item, offset)
                     offset = item.header.next_offset
     except OSError as error:  # what cannot be read belongs to the last hole
@@ -80,13 +99,13 @@ class MendedFile:
     def __init__(self, disk: Disk, directory: Path, base_offset: int) -> None:
         self._disk = disk
         self._directory = directory
-        self._base_offset = base_offset
+        self.base_offset = base_offset
         self._path = cleaned_path(directory, base_offset, LOG_SUFFIX)
 
     def create(self) -> None:
         """Begin with an empty file, and without the indexes of an earlier attempt."""
         for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-            self._disk.remove_file(cleaned_path(self._directory, self._base_offset, suffix))
+            self._disk.remove_file(cleaned_path(self._directory, self.base_offset, suffix))
         self._disk.open(self._path, create=True).close()
 
     def append(self, frames: bytes) -> None:
@@ -94,10 +113,16 @@ class MendedFile:
             file.append([frames])
             file.sync()
 
+    def append_empty(self, end_offset: int, leader_epoch: int) -> None:
+        """Begin the file with batches that have no records, up to `end_offset`."""
+        for offset in range(self.base_offset, end_offset, MAX_RECORDS_PER_BATCH):
+            next_offset = min(offset + MAX_RECORDS_PER_BATCH, end_offset)
+            self.append(compacted_frame(offset, next_offset, Stamp(leader_epoch, append_time_ms=0)))
+
     def copy(self, position: int, end_position: int) -> int:
         """Append the next piece of this range of the damaged file, and return the position after it."""
         size = min(end_position - position, SYNC_BYTES)
-        with closing(self._disk.open(offset_path(self._directory, self._base_offset, LOG_SUFFIX))) as file:
+        with closing(self._disk.open(offset_path(self._directory, self.base_offset, LOG_SUFFIX))) as file:
             self.append(file.read(position, size))
         return position + size
 
@@ -106,9 +131,9 @@ class MendedFile:
 
         Only a segment that `is_sealed` gets index files, because their names would mark it as such.
         """
-        index, extent, size = SegmentIndex.empty(self._base_offset), NEVER, self._disk.file_size(self._path)
+        index, extent, size = SegmentIndex.empty(self.base_offset), NEVER, self._disk.file_size(self._path)
         with closing(self._disk.open(self._path)) as file:
-            scan = SegmentScan(file, size=size, base_offset=self._base_offset)
+            scan = SegmentScan(file, size=size, base_offset=self.base_offset)
             for item in scan.items():
                 if not isinstance(item, Frame):
                     raise CorruptLogError(f"{self._path}, byte {item.position}: {item.reason}")
@@ -122,11 +147,11 @@ class MendedFile:
         index.finish()
         if is_sealed:
             for suffix, each in ((TIME_INDEX_SUFFIX, index.times), (INDEX_SUFFIX, index.offsets)):
-                path = cleaned_path(self._directory, self._base_offset, suffix)
+                path = cleaned_path(self._directory, self.base_offset, suffix)
                 self._disk.write_file(path, each.encode(size))
         self._disk.sync_directory(self._directory)
         return CleanedSegment(
-            base_offsets=[self._base_offset],
+            base_offsets=[self.base_offset],
             end_offset=end_offset,
             size=size,
             mapped_end=0,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -11,18 +11,13 @@ from typing import NamedTuple
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.compaction.segment_frames import file_of
-from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.manager import LogManager
-from streamkeep_broker.log.mending.holes import Hole, Intact, MendedFile, parts_of
+from streamkeep_broker.log.mending.holes import Hole, Intact, MendedFile, has_hole_below, parts_of
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.log.segment.segment_files import is_sealed
-from streamkeep_broker.replication.mending.splicing import Filling, History, Target, filling_of
-from streamkeep_common.errors import DiskFullError, StreamkeepError, raise_if_error
-from streamkeep_proto.v1.replication_pb2 import ReadCopyRequest, ReadCopyResponse
-
-ReadCopy = Callable[[int, ReadCopyRequest], Awaitable[ReadCopyResponse]]
-"""Asks the broker with this id. Raises StreamkeepError."""
+from streamkeep_broker.replication.mending.sources import Sources, UnfilledError
+from streamkeep_common.errors import DiskFullError, StreamkeepError
 
 _logger = logging.getLogger(__name__)
 
@@ -39,23 +34,18 @@ class DamagedSegment(NamedTuple):
     def has_grown(self) -> bool:
         return self.segment is not None and self.segment.next_offset != self.end_offset
 
-
-class UnfilledError(Exception):
-    """No copy can fill a hole now. `is_lost` says that all have answered, and none has the records."""
-
-    def __init__(self, offset: int, obstacles: Sequence[str]) -> None:
-        super().__init__(f"offset {offset}: {'; '.join(obstacles) or 'no replica has it'}")
-        self.is_lost = not obstacles
+    def is_overtaken(self, start_offset: int) -> bool:
+        """Return whether a deletion has passed the segment, or a hole that is not at its beginning."""
+        return self.end_offset <= start_offset or has_hole_below(self.parts[1:], start_offset)
 
 
 class HoleFiller:
     """Mends one log. It keeps what it has found, so that a retry costs only a question to each broker."""
 
-    def __init__(self, log: PartitionLog, logs: LogManager, read_copy: ReadCopy) -> None:
+    def __init__(self, log: PartitionLog, logs: LogManager, sources: Sources) -> None:
         self._log = log
         self._logs = logs
-        self._read_copy = read_copy
-        self._replicas: list[int] = []
+        self._sources = sources
         self.damaged: list[DamagedSegment] = []
 
     async def survey(self) -> None:
@@ -65,7 +55,9 @@ class HoleFiller:
             damaged.append(DamagedSegment(None, first, [Hole(log.log_start_offset, first, begins_log=True)]))
         for segment in await self._suspects():
             end_offset = segment.next_offset
-            parts = await log.run(partial(parts_of, self._logs.disk, log.path, file_of(segment)))
+            parts = await log.run(
+                partial(parts_of, self._logs.disk, log.path, file_of(segment), log.log_start_offset)
+            )
             if parts is not None:
                 damaged.append(DamagedSegment(segment, end_offset, parts))
         self.damaged = damaged
@@ -86,22 +78,21 @@ class HoleFiller:
         """Whether the log has changed since the survey, so that it needs another one."""
         log = self._log
         return not log.still_has(each.segment for each in self.damaged if each.segment) or any(
-            each.end_offset <= log.log_start_offset or each.has_grown for each in self.damaged
+            each.is_overtaken(log.log_start_offset) or each.has_grown for each in self.damaged
         )
 
     async def fill(self, replicas: Sequence[int], *, on_recovered: Callable[[], None]) -> list[UnfilledError]:
-        """Replace the damaged segments whose holes these brokers can fill, and say why the others remain.
+        """Replace the damaged segments whose holes can be filled, and say why the others remain.
 
         `on_recovered` is called if the log's state was read from disk again. Raises StreamkeepError or
         OSError. `damaged` is then emptied, because it may be wrong.
         """
         log, damaged, self.damaged = self._log, self.damaged, []
-        self._replicas = list(replicas)
+        self._sources.replicas = list(replicas)
         unfilled, ready = list[UnfilledError](), list[CleanedSegment]()
         for each in damaged:
             try:
-                for hole in (part for part in each.parts if isinstance(part, Hole)):
-                    await self._fetch(hole)  # before anything is written, and compaction is held up
+                await self._probe(each)
                 async with log.cleaning.lock:
                     ready += await self._mend(each)
             except UnfilledError as error:
@@ -115,6 +106,12 @@ class HoleFiller:
             await self._logs.recover_with(log, ready)
             on_recovered()
         return unfilled
+
+    async def _probe(self, damaged: DamagedSegment) -> None:
+        """Raise UnfilledError for a hole that no copy fits, before a write holds up compaction."""
+        for hole in (self._readable(part) for part in damaged.parts if isinstance(part, Hole)):
+            if hole.offset < hole.end_offset:
+                await self._sources.fetch(hole, self._log.compacted.cleaned_end)
 
     async def _mend(self, damaged: DamagedSegment) -> list[CleanedSegment]:
         """Write a segment's replacement. Return it if it has to wait for a recovery of the log.
@@ -136,95 +133,66 @@ class HoleFiller:
             await self._logs.discard_cleaned(log)
             raise
         log.cleaning.may_have_tombstones = True
-        _logger.warning("%s was mended from other replicas up to offset %d", segment.path, damaged.end_offset)
+        _logger.warning("%s was mended from other copies up to offset %d", segment.path, damaged.end_offset)
         return []
 
     async def _write(self, damaged: DamagedSegment) -> CleanedSegment:
         log, disk, segment = self._log, self._logs.disk, damaged.segment
-        parts = list(damaged.parts)
-        if segment is None:
-            assert isinstance(parts[0], Hole)
-            base_offset = (await self._fetch(parts[0])).base_offset
-            parts = [Hole(base_offset, damaged.end_offset)]
-        else:
-            base_offset = segment.base_offset
-        file, compacted_end = MendedFile(disk, log.path, base_offset), 0
-        await log.run(file.create)
+        file, parts = await self._begin_file(damaged)
+        extent = Extent(log.compacted.cleaned_end, 0, 0)
         for part in parts:
             if isinstance(part, Hole):
-                compacted_end = max(compacted_end, await self._append_filling(file, part))
+                extent = await self._append_filling(file, part, extent)
                 continue
             position = part.position
             while position < part.end_position:
                 self._check_room()
                 position = await log.run(partial(file.copy, position, part.end_position))
-        is_closed = segment is not log.segments[-1] or is_sealed(disk, log.path, base_offset)
+        is_closed = segment is not log.segments[-1] or is_sealed(disk, log.path, file.base_offset)
         interval_bytes = log.settings.index_interval_bytes
         mended = await log.run(
             partial(file.finish, damaged.end_offset, interval_bytes=interval_bytes, is_sealed=is_closed)
         )
-        return replace(mended, copied_end=max(mended.copied_end, compacted_end))
+        if extent.cleaned_end < log.compacted.cleaned_end:
+            await self._logs.mark_dirty(log, extent.cleaned_end)
+        return replace(mended, copied_end=max(mended.copied_end, extent.compacted_end))
 
-    async def _append_filling(self, file: MendedFile, hole: Hole) -> int:
-        """Append the hole's batches, and return the greatest `Filling.compacted_end` among them."""
-        compacted_end = 0
+    async def _begin_file(self, damaged: DamagedSegment) -> tuple[MendedFile, Sequence[Intact | Hole]]:
+        """Create a segment's replacement, and return it with the parts that it still lacks.
+
+        Other copies may no longer have the records below the log start, so empty batches stand for those.
+        """
+        log, segment, (first, *rest) = self._log, damaged.segment, damaged.parts
+        offset = base_offset = 0 if segment is None else segment.base_offset
+        if isinstance(first, Hole):
+            readable = self._readable(first)
+            offset = readable.offset
+            if readable.begins_log:
+                filling = await self._sources.fetch(readable, log.compacted.cleaned_end)
+                offset = max(filling.base_offset, base_offset)
+            first = Hole(offset, first.end_offset)
+        file = MendedFile(self._logs.disk, log.path, offset if segment is None else base_offset)
+        await log.run(file.create)
+        await log.run(partial(file.append_empty, offset, log.leader_epochs.at(log.log_start_offset)))
+        return file, [first, *rest]
+
+    def _readable(self, hole: Hole) -> Hole:
+        """Return the part of the hole that has not been deleted, which may be empty."""
+        start_offset = self._log.log_start_offset
+        if hole.offset >= start_offset:
+            return hole
+        return Hole(min(start_offset, hole.end_offset), hole.end_offset, start_offset < hole.end_offset)
+
+    async def _append_filling(self, file: MendedFile, hole: Hole, extent: Extent) -> Extent:
+        """Append the hole's batches. Return `extent` with their `cleaned_end` and `compacted_end`."""
         while hole.offset < hole.end_offset:
-            filling = await self._fetch(hole)
+            filling = await self._sources.fetch(hole, extent.cleaned_end)
             self._check_room()
             await self._log.run(partial(file.append, filling.frames))
             hole = Hole(filling.next_offset, hole.end_offset)
-            compacted_end = max(compacted_end, filling.compacted_end)
-        return compacted_end
+            extent = Extent(filling.cleaned_end, 0, max(extent.compacted_end, filling.compacted_end))
+        return extent
 
     def _check_room(self) -> None:
         if self._logs.free_bytes(self._log) <= self._logs.directory_of(self._log).min_free_bytes:
             raise DiskFullError("a damaged segment is replaced only once its replacement is whole")
-
-    async def _fetch(self, hole: Hole) -> Filling:
-        """Return the first batches of the hole from any copy whose batches fit. Raises UnfilledError."""
-        obstacles: list[str] = []
-        for broker_id in self._replicas:
-            if filling := await self._fetch_from(broker_id, hole, obstacles):
-                self._replicas.sort(key=broker_id.__ne__)  # it probably has the next ones too
-                return filling
-        raise UnfilledError(hole.offset, obstacles)
-
-    async def _fetch_from(self, broker_id: int, hole: Hole, obstacles: list[str]) -> Filling | None:
-        log, number, copies = self._log, 0, 1
-        while number < copies:
-            request = ReadCopyRequest(
-                topic_id=log.topic_id,
-                partition=log.partition,
-                copy=number,
-                offset=hole.offset,
-                end_offset=hole.end_offset,
-            )
-            number += 1
-            try:
-                response = await self._read_copy(broker_id, request)
-                copies = response.copies
-                raise_if_error(response.error)
-                filling = filling_of(response.frames, _history(response), _target(log), hole)
-            except StreamkeepError as error:
-                obstacles.append(f"broker {broker_id} could not be read: {error.message}")
-                continue
-            if filling.frames:
-                return filling
-            if filling.refusal:
-                obstacles.append(f"the copy on broker {broker_id} cannot be used: {filling.refusal}")
-        return None
-
-
-def _target(log: PartitionLog) -> Target:
-    return Target(
-        log.leader_epochs, log.compacted, log.high_watermark, log.log_start_offset, log.log_end_offset
-    )
-
-
-def _history(response: ReadCopyResponse) -> History:
-    try:
-        epochs = LeaderEpochs.decode(response.leader_epochs)
-    except BrokenEpochsError:  # the batches carry their own, which is usually enough
-        epochs = LeaderEpochs()
-    extent = Extent(response.cleaned_end, 0, response.compacted_end)
-    return History(epochs, extent if response.HasField("compacted_end") else None, response.high_watermark)

@@ -1,7 +1,7 @@
 """Looks after each corrupt replica until it is whole again, or may be replaced by a copy of the leader's log.
 
 The coordinator takes damaged replicas out of the ISR until one is left. That one leads, serves its intact
-parts, and fills its holes from the others. They keep their logs unchanged until it is whole.
+parts, and fills its holes from the others or the bucket. They keep their logs unchanged until it is whole.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Key, PartitionLog
-from streamkeep_broker.replication.mending.filling import HoleFiller, ReadCopy
+from streamkeep_broker.replication.mending.filling import HoleFiller
+from streamkeep_broker.replication.mending.sources import ReadCopy, Sources
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.replica_trouble import Damage, ReplicaTrouble
 from streamkeep_broker.replication.reports import ReplicaReports
@@ -55,16 +56,18 @@ class Mender:
     reconsider: Callable[[Key], None]
     on_failure: Callable[[Exception], None]
     lost: set[PartitionLog] = field(default_factory=set)
-    """The logs whose remaining holes no replica of their partition can fill, because none has the records."""
+    """The logs whose remaining holes no copy of their partition can fill, because none has the records."""
     _cases: dict[Partition, _Case] = field(default_factory=dict)
     _tasks: dict[Partition, asyncio.Task[None]] = field(default_factory=dict)
 
     def update(self, partition: Partition, image: PartitionImage) -> None:
         """Take note of the replica's newest metadata, and begin to look after it if it is corrupt."""
+        has_copies = len(image.replicas) > 1 or partition.tier is not None
         if partition in self._cases:
             self._cases[partition].image = image
-        elif self.reports.trouble(partition).damage is Damage.CORRUPT and len(image.replicas) > 1:
-            self._cases[partition] = _Case(image, HoleFiller(partition.log, self.logs, self.read_copy))
+        elif has_copies and self.reports.trouble(partition).damage is Damage.CORRUPT:
+            filler = HoleFiller(partition.log, self.logs, Sources(partition, self.read_copy))
+            self._cases[partition] = _Case(image, filler)
             self._tasks[partition] = run_watched(self._look_after(partition), self.on_failure)
 
     def found_whole(self, partition: Partition) -> None:

@@ -2,7 +2,9 @@
 
 One leader writes each offset of an epoch once. So a batch whose offsets have its epoch in this log is the one
 that was lost, and is committed if that was. Compaction breaks this equality, because each replica compacts by
-itself. Two compacted logs are joined only where neither has forgotten what the other one relies on.
+itself. Two compacted logs are joined only where neither has forgotten what the other one relies on. Batches
+that are compacted less far bring superseded values back, which is harmless while the log still has the
+tombstones that follow them, and compacts that part again before it drops any.
 
 This module performs no I/O.
 """
@@ -41,6 +43,8 @@ class Target(NamedTuple):
     high_watermark: int
     start_offset: int
     end_offset: int
+    is_mirror: bool = False
+    """A mirror needs its `cleaned_end` to tell which cuts it can survive, so that must never be lowered."""
 
 
 class Filling(NamedTuple):
@@ -51,6 +55,8 @@ class Filling(NamedTuple):
     next_offset: int
     compacted_end: int
     """The end of the records that may have superseded some of theirs, or 0 if they are not compacted."""
+    cleaned_end: int
+    """The offset below which the log is still free of superseded records once it has these batches."""
     refusal: str
     """Why the copy's next batch does not fit, or empty."""
 
@@ -68,7 +74,7 @@ def filling_of(frames: bytes, source: History, target: Target, hole: Hole) -> Fi
         refusal = (
             _misfit(header, part)
             or _other_history(header, part, source, target, hole)
-            or _unsafe_compaction(header, part, source, target)
+            or _unsafe_compaction(header, part, source, target, hole)
         )
         if refusal:
             break
@@ -76,8 +82,15 @@ def filling_of(frames: bytes, source: History, target: Target, hole: Hole) -> Fi
         taken.append(frame if _is_all(header, part) else part_of_frame(frame, header, part.start, part.stop))
         if header.leader_flags & COMPACTED and source.compacted is not None:
             compacted_end = source.compacted.compacted_end
+        cleaned_end = _cleaned_end_with(part, source, target)
+        target = target._replace(compacted=target.compacted._replace(cleaned_end=cleaned_end))
         position, offset = position + header.frame_bytes, part.stop
-    return Filling(b"".join(taken), base_offset, offset, compacted_end, refusal)
+    return Filling(b"".join(taken), base_offset, offset, compacted_end, target.compacted.cleaned_end, refusal)
+
+
+def _cleaned_end_with(part: range, source: History, target: Target) -> int:
+    source_end = 0 if source.compacted is None else source.compacted.cleaned_end
+    return min(target.compacted.cleaned_end, max(part.start, source_end))
 
 
 def _is_all(header: FrameHeader, part: range) -> bool:
@@ -107,12 +120,11 @@ def _other_history(header: FrameHeader, part: range, source: History, target: Ta
     return ""
 
 
-def _unsafe_compaction(header: FrameHeader, part: range, source: History, target: Target) -> str:
+def _unsafe_compaction(header: FrameHeader, part: range, source: History, target: Target, hole: Hole) -> str:
     own, other = target.compacted, source.compacted
-    # The cleaner relies on superseded values being gone below `cleaned_end`, and drops their tombstones.
-    # Below `dropped_end`, it has done so already.
-    relied_end = max(own.cleaned_end, own.dropped_end)
-    if part.start < relied_end and (other is None or other.cleaned_end < relied_end):
+    # Tombstones that the log had dropped within the hole come back with their values. Later ones do not.
+    lacks_tombstones = own.dropped_end > max(hole.end_offset, 0 if other is None else other.cleaned_end)
+    if lacks_tombstones or (target.is_mirror and _cleaned_end_with(part, source, target) < own.cleaned_end):
         return "it is compacted less far, so a deleted key could return"
     if header.leader_flags & COMPACTED:
         return _unsafe_removals(header, part, source, target)
@@ -128,6 +140,8 @@ def _unsafe_removals(header: FrameHeader, part: range, source: History, target: 
     if source.compacted is None:
         return "it does not say how far it is compacted"
     last = source.compacted.compacted_end - 1
-    if last >= target.high_watermark or source.epochs.at(last) != target.epochs.at(last):
+    # Either high watermark may be stale after a restart, and cannot advance until this log is mended.
+    committed_end = max(target.high_watermark, min(source.high_watermark, target.end_offset))
+    if last >= committed_end or source.epochs.at(last) != target.epochs.at(last):
         return "it was compacted in favor of records that are not committed in this log"
     return ""

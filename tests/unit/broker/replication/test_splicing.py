@@ -46,14 +46,14 @@ def plain(start, end, epoch=1, attributes=0):
     return pack_header(header._replace(records_crc32c=records_crc(header[5:13], payload))) + payload
 
 
-def fill(frames, *, own=NEVER, other=NEVER, own_epochs=(), other_epochs=(), committed=0, hole=HOLE):
+def fill(frames, *, own=NEVER, other=NEVER, own_epochs=(), other_epochs=(), committed=0, hole=HOLE, **target):
     source = History(epochs(*other_epochs), other, committed)
-    return filling_of(frames, source, Target(epochs(*own_epochs), own, 90, 0, 100), hole)
+    return filling_of(frames, source, Target(epochs(*own_epochs), own, 90, 0, 100, **target), hole)
 
 
 def test_matching_batches_fill_a_hole_unchanged_up_to_its_end():
     wanted = plain(10, 15) + plain(15, 20)
-    assert fill(wanted + plain(20, 25)) == (wanted, 10, 20, 0, "")
+    assert fill(wanted + plain(20, 25)) == (wanted, 10, 20, 0, 0, "")
 
 
 def test_only_the_batches_before_a_divergence_are_taken():
@@ -90,10 +90,10 @@ def test_a_merged_batch_is_cut_to_the_hole():
 @pytest.mark.parametrize(
     ("frames", "own", "other"),
     [
-        (plain(10, 20), Extent(50, 0, 50), NEVER),  # the cleaner would drop a later tombstone
-        (merged(10, 20), Extent(50, 40, 50), Extent(30, 0, 30)),  # it has done so
+        (plain(10, 20), Extent(50, 21, 50), NEVER),  # the cleaner has dropped a later tombstone
+        (merged(10, 20), Extent(50, 40, 50), Extent(30, 0, 30)),
         (merged(10, 20), Extent(0, 40, 50), Extent(30, 0, 30)),  # an earlier leader has done so
-        (merged(10, 20), Extent(50, 0, 50), None),
+        (merged(10, 20), Extent(50, 40, 50), None),
         (merged(10, 20, flags=TOMBSTONES_DROPPED), Extent(10, 0, 10), Extent(50, 20, 50)),
     ],
 )
@@ -101,6 +101,33 @@ def test_nothing_is_joined_so_that_a_deleted_key_could_return(frames, own, other
     filling = fill(frames, own=own, other=other)
     assert not filling.frames
     assert "a deleted key could return" in filling.refusal
+
+
+@pytest.mark.parametrize(
+    ("frames", "own", "other", "cleaned_end"),
+    [
+        (plain(10, 20), Extent(50, 0, 50), NEVER, 10),
+        (plain(10, 20), Extent(50, 20, 50), None, 10),
+        (merged(10, 20), Extent(50, 25, 50), Extent(30, 0, 30), 30),
+        (merged(10, 20), Extent(50, 40, 50), Extent(60, 0, 60), 50),
+    ],
+)
+def test_a_log_is_compacted_again_where_it_takes_superseded_values(frames, own, other, cleaned_end):
+    filling = fill(frames, own=own, other=other)
+    assert (filling.frames, filling.cleaned_end) == (frames, cleaned_end)
+    assert bool(fill(frames, own=own, other=other, is_mirror=True).frames) == (cleaned_end == own.cleaned_end)
+
+
+def test_dropped_tombstones_are_refused_after_values_that_they_may_have_deleted():
+    frames = plain(10, 15) + merged(15, 20, flags=TOMBSTONES_DROPPED)
+    filling = fill(frames, own=Extent(50, 0, 50), other=Extent(0, 20, 20))
+    assert filling.frames == plain(10, 15)
+    assert "a deleted key could return" in filling.refusal
+
+
+def test_a_stale_high_watermark_does_not_stop_a_repair():
+    assert fill(merged(10, 20), other=Extent(50, 0, 95), committed=95).frames
+    assert not fill(merged(10, 20), other=Extent(50, 0, 105), committed=105).frames
 
 
 def test_dropped_tombstones_are_harmless_where_both_logs_are_compacted():
