@@ -288,11 +288,12 @@ RECORDS_UNREADABLE = _lasting(
     audience=Audience.CLUSTER_AND_TOPICS,
     template="records of {logs} are corrupt, and no in-sync replica has them",
     step="restore them from a mirror, a backup or a copy of the file, or else delete them; "
-    "`streamctl log verify` finds their offsets",
+    "`streamctl log verify` finds their offsets, of which only those that all replicas lack are lost",
     cases={
         "copies-left": Wording(
-            step="another replica may have them, so keep all files and start any stopped broker; "
-            "if this lasts, the leader's log says why it cannot copy them"
+            step="another replica or the bucket may have them, so keep all files and start any stopped "
+            "broker; if this lasts, the leader's log says why it cannot copy them, and "
+            "`streamctl log dump --records` reads them from a replica's files"
         )
     },
     without_topics="records are corrupt in topics that you may not describe, and no in-sync replica has them",

@@ -106,3 +106,23 @@ def test_a_hole_needs_no_copy_of_records_that_were_deleted(how):
         assert not await scene.advice()
 
     play(story)
+
+
+def test_giving_up_the_one_record_that_no_replica_has_saves_the_rest_of_a_hole():
+    async def story(scene):
+        await scene.fill()
+        last = (await partition_of(scene.admin, T)).leader
+        lost = int(scene.segments(last)[2].stem)
+        await scene.stop()
+        scene.harm(last, 2, "emptied")
+        for broker in set(BROKERS) - {last}:
+            scene.cluster.brokers[broker].disk.flip_bit(scene.segments(broker)[2], 500, 1)
+            scene.harm(broker, 4, "emptied")
+        await start_with_last_copy(scene, last)
+        await scene.meet_all_holes()
+        assert "only those that all replicas lack are lost" in await scene.advice()
+        await scene.admin.delete_records({(T, 0): lost + 1})
+        await topic_when(scene.admin, T, all_in_sync, within_s=60)
+        assert [int(record.value) for record in await scene.read()] == list(range(lost + 1, RECORDS))
+
+    play(story)
