@@ -256,8 +256,9 @@ class Consumer(Generic[K, V]):
 
     async def next_batches(self, *, max_records: int = 10_000) -> list[ConsumedBatch[K, V]]:
         """Wait for a batch and return it with all others that have been fetched, up to `max_records` records.
-        Returns an empty list after `idle_timeout_ms`. Use it when handling each result has a fixed cost, such
-        as a transaction. The further the application lags, the more records each call returns.
+        Returns an empty list after `idle_timeout_ms`, or raises TimedOutError as that option describes. Use
+        it when handling each result has a fixed cost, such as a transaction. The further the application
+        lags, the more records each call returns.
         """
         check_max_records(max_records)
         self._loops.outcome = Outcome.UNKNOWN
