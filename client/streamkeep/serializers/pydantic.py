@@ -12,7 +12,7 @@ from pydantic import BaseModel, ValidationError
 from pydantic_core import PydanticSerializationError
 
 from streamkeep.serializers.pydantic_differences import differences
-from streamkeep.serializers.pydantic_round_trips import RoundTrips
+from streamkeep.serializers.pydantic_round_trips import RoundTrips, is_surely_finite
 from streamkeep.serializers.pydantic_sets import with_sorted_sets
 from streamkeep.serializers.pydantic_shapes import Shape
 
@@ -43,13 +43,18 @@ class PydanticSerializer(Generic[B]):
         """Encode a model. Raises TypeError for another class, and ValueError for a value that would not be
         read back as it is."""
         try:
-            data, has_declared_types = self._write(value, "error"), True
+            data, has_declared_types = self._dump(value, "error"), True
         except PydanticSerializationError:  # Neither assignments nor defaults are validated.
-            data, has_declared_types = self._write(value, "none"), False
+            data, has_declared_types = self._dump(value, "none"), False
         round_trips = self._round_trips
+        if data.find(b"null") < 0:
+            is_certain = has_declared_types and round_trips.is_certain(value)
+        elif not (is_certain := has_declared_types and round_trips.is_certain_and_finite(value)):
+            self._check_numbers(value, data)
+            is_certain = has_declared_types and round_trips.is_certain(value)
         if round_trips.has_sets:
             data = with_sorted_sets(value, data)
-        if not (has_declared_types and round_trips.is_certain(value)):
+        if not is_certain:
             self._check_read_back(value, data)
         return data
 
@@ -68,24 +73,30 @@ class PydanticSerializer(Generic[B]):
         for message in differences(value, read, self.name, self._round_trips.classes):
             raise ValueError(message)
 
-    def _write(self, value: B, warnings: Literal["none", "warn", "error"] = "warn") -> bytes:
+    def _write(self, value: B) -> bytes:
         """Return the model's own JSON. Streams' state uses it too, and has its own checks."""
+        data = self._dump(value, "warn")
+        if data.find(b"null") >= 0:
+            self._check_numbers(value, data)
+        return data
+
+    def _dump(self, value: B, warnings: Literal["none", "warn", "error"]) -> bytes:
         if not isinstance(value, self._model):
             raise TypeError(f"expected a {self.name}, not {type(value).__name__}")
         has_json = self._shape.has_json
         if type(value).model_dump_json is _DUMP_JSON:  # This is all that it does, and faster.
             serializer = value.__pydantic_serializer__
-            data = serializer.to_json(value, by_alias=True, round_trip=has_json, warnings=warnings)
-        else:
-            data = value.model_dump_json(by_alias=True, round_trip=has_json).encode()
-        if data.find(b"null") >= 0:
-            lost = _lost_number(value.model_dump(by_alias=True, round_trip=has_json), json.loads(data))
-            if lost is not None:
-                raise ValueError(
-                    f"JSON cannot represent {lost}, so it would be read as None; to keep such values, set "
-                    "ser_json_inf_nan='strings' in the model's config"
-                )
-        return data
+            return serializer.to_json(value, by_alias=True, round_trip=has_json, warnings=warnings)
+        return value.model_dump_json(by_alias=True, round_trip=has_json).encode()
+
+    def _check_numbers(self, value: B, data: bytes) -> None:
+        """Raise ValueError if a NaN or an infinity has been written as null."""
+        fields = value.model_dump(by_alias=True, round_trip=self._shape.has_json)
+        if not is_surely_finite(fields) and (lost := _lost_number(fields, json.loads(data))) is not None:
+            raise ValueError(
+                f"JSON cannot represent {lost}, so it would be read as None; to keep such values, set "
+                "ser_json_inf_nan='strings' in the model's config"
+            )
 
     def decode(self, data: bytes) -> B:
         """Decode and validate a model. Raises ValueError (pydantic.ValidationError) with the invalid

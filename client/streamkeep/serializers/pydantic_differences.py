@@ -8,19 +8,24 @@ from __future__ import annotations
 import dataclasses
 from collections import deque
 from collections.abc import Container, Iterable, Iterator, Mapping
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from enum import Enum
 from types import NoneType
 from typing import Any, get_args
+from uuid import UUID
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr
 from pydantic.fields import FieldInfo
 
 _SEQUENCES = (list, tuple, deque)
+_SCALARS = frozenset({str, int, float, bool, bytes, NoneType, date, Decimal, UUID})
 
 
 def differences(sent: Any, read: Any, path: str, declared: Container[type]) -> Iterator[str]:
     """Yield a message for each difference. `declared` has the classes that the model's fields name."""
+    if _is_identical(sent, read):
+        return
     if _is_record(sent):
         yield from _of_records(sent, read, path, declared)
     elif isinstance(sent, Iterator):
@@ -41,6 +46,23 @@ def differences(sent: Any, read: Any, path: str, declared: Container[type]) -> I
         yield _changed(sent, read, path)
     elif isinstance(sent, set | frozenset):
         yield from _of_members(sent, read, path)
+
+
+def _is_identical(sent: Any, read: Any) -> bool:
+    """Return whether all parts are of the same common types, and equal. That is the usual case."""
+    kind = type(sent)
+    if kind is not type(read):
+        return False
+    if kind in _SCALARS:
+        return bool(sent == read)
+    if kind is list:
+        return len(sent) == len(read) and all(map(_is_identical, sent, read))
+    if kind is dict:
+        has_same_names = list(sent) == list(read) and {str}.issuperset(map(type, sent))
+        return has_same_names and all(map(_is_identical, sent.values(), read.values()))
+    return isinstance(sent, BaseModel) and (
+        _is_identical(vars(sent), vars(read)) and _is_identical(sent.model_extra, read.model_extra)
+    )
 
 
 def _is_lookalike(sent: Any, read: Any) -> bool:

@@ -7,9 +7,11 @@ only what is known to be harmless is listed here, and any other part of pydantic
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from math import isfinite
 from typing import Any, TypeAlias
 
 from pydantic import BaseModel
+from pydantic_core import to_json
 
 Test: TypeAlias = Callable[[Any], bool]
 Node: TypeAlias = Mapping[str, Any]
@@ -25,14 +27,33 @@ class RoundTrips:
     """What the core schema of a model says about writing and reading its values."""
 
     def __init__(self, model: type[BaseModel]) -> None:
-        self._tests: dict[str, Test] = {}
         nodes = list(_nodes_in(model.__pydantic_core_schema__))
-        self._definitions = {each["ref"]: each for each in nodes if isinstance(each.get("ref"), str)}
+        definitions = {each["ref"]: each for each in nodes if isinstance(each.get("ref"), str)}
         self.classes = {each["cls"] for each in nodes if each["type"] in ("model", "dataclass")}
         """The models and dataclasses that are declared anywhere in the model."""
         self.has_sets = any(each["type"] in ("set", "frozenset") for each in nodes)
+        self.is_certain = _Tests(definitions, must_be_finite=False).of(model)
+        self._is_certain_and_finite = _Tests(definitions, must_be_finite=True).of(model)
+
+    def is_certain_and_finite(self, value: BaseModel) -> bool:
+        """Like `is_certain`, but a value also fails if it may contain a NaN or an infinity."""
+        try:
+            return self._is_certain_and_finite(value)
+        except (TypeError, OverflowError, AttributeError):  # A field that was not validated lacks its float.
+            return False
+
+
+class _Tests:
+    """Builds the test for each node of a core schema."""
+
+    def __init__(self, definitions: Mapping[str, Node], *, must_be_finite: bool) -> None:
+        self._definitions, self._must_be_finite = definitions, must_be_finite
+        self._is_json = _is_finite_json if must_be_finite else _is_json
+        self._tests: dict[str, Test] = {}
+
+    def of(self, model: type[BaseModel]) -> Test:
         is_written_by_pydantic = model.model_dump_json is BaseModel.model_dump_json
-        self.is_certain = self._test(model.__pydantic_core_schema__) if is_written_by_pydantic else _never
+        return self._test(model.__pydantic_core_schema__) if is_written_by_pydantic else _never
 
     def _test(self, node: Node) -> Test:
         return _never if any(map(node.get, _CUSTOM)) else self._of_standard(node)
@@ -57,7 +78,7 @@ class RoundTrips:
                 return self._of_union(node)
             case "list" | "set" | "frozenset" | "tuple" | "dict":
                 return self._of_container(node)
-        return _of_scalar(node)
+        return self._of_scalar(node)
 
     def _of_reference(self, name: str) -> Test:
         if name not in self._tests:
@@ -79,7 +100,9 @@ class RoundTrips:
             return _never
         tests = {name: self._of_field(each) for name, each in inner["fields"].items()}
         if config.get("extra_fields_behavior") == "allow":
-            tests["__pydantic_extra__"] = _is_json
+            tests["__pydantic_extra__"] = self._is_json
+        if self._must_be_finite:  # Computed fields are not read back, but may not be null by mistake either.
+            tests |= {each["property_name"]: _is_finite_json for each in inner.get("computed_fields", ())}
         return _of_attributes(kind, tests)
 
     def _of_field(self, field: Node) -> Test:
@@ -90,7 +113,9 @@ class RoundTrips:
         if node["type"] == "union":
             # JSON tells these apart, and pydantic prefers an exact match.
             kinds = {each["type"] if isinstance(each, dict) else "" for each in node["choices"]}
-            return _always if kinds <= _JSON_NODES and node.get("mode", "smart") == "smart" else _never
+            if not (kinds <= _JSON_NODES and node.get("mode", "smart") == "smart"):
+                return _never
+            return _is_finite_json if self._must_be_finite else _always
         if callable(node["discriminator"]):
             return _never
         tests = [self._test(each) for each in node["choices"].values()]
@@ -104,7 +129,7 @@ class RoundTrips:
                 return _never
             test = self._test(node.get("values_schema", anything))
             if key["type"] == "any":
-                return _is_json if test in (_always, _is_json) else _never
+                return self._is_json if test in (_always, self._is_json) else _never
             if test is _always:
                 return _always
             return lambda value: value is not None and all(map(test, value.values()))
@@ -115,18 +140,24 @@ class RoundTrips:
         (test,) = tests
         return _always if test is _always else lambda value: value is not None and all(map(test, value))
 
+    def _of_scalar(self, node: Node) -> Test:
+        match node["type"]:
+            case "any":
+                return self._is_json
+            case "float" if self._must_be_finite:
+                return isfinite
+            case "literal" if self._must_be_finite:  # pydantic writes any other value here without a warning.
+                return _is_finite_json if _is_exact(node) else _never
+        return _always if _is_exact(node) else _never
 
-def _of_scalar(node: Node) -> Test:
+
+def _is_exact(node: Node) -> bool:
     match node["type"]:
-        case "any":
-            return _is_json
         case "enum":
-            is_exact = all(type(each.value) in (str, int) for each in node["members"])
+            return all(type(each.value) in (str, int) for each in node["members"])
         case "literal":
-            is_exact = all(isinstance(each, str | int | None) for each in node["expected"])
-        case other:
-            is_exact = other in _EXACT_NODES
-    return _always if is_exact else _never
+            return all(isinstance(each, str | int | None) for each in node["expected"])
+    return node["type"] in _EXACT_NODES
 
 
 def _of_attributes(kind: type, tests: Mapping[str, Test]) -> Test:
@@ -153,6 +184,21 @@ def _is_json(value: Any) -> bool:
 
 def _are_json(values: Iterable[Any]) -> bool:
     return _JSON_SCALARS.issuperset(map(type, values)) or all(map(_is_json, values))
+
+
+def _is_finite_json(value: Any) -> bool:
+    if type(value) in _JSON_SCALARS:
+        return type(value) is not float or isfinite(value)
+    return _is_json(value) and is_surely_finite(value)
+
+
+def is_surely_finite(value: Any) -> bool:
+    """Return whether pydantic can rule out NaN and infinities, which is far quicker than a search."""
+    try:
+        data = to_json(value, inf_nan_mode="constants", bytes_mode="hex")
+    except (TypeError, ValueError):  # Only a model's own serializer knows one of the types.
+        return False
+    return data.find(b"NaN") < 0 and data.find(b"Infinity") < 0
 
 
 def _always(_value: Any) -> bool:

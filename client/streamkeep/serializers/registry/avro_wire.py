@@ -84,6 +84,14 @@ def logical_value(stored: Any, kind: Type) -> Any:
     return stored
 
 
+def logical_conversions(kind: Type) -> tuple[Callable[[Any], Any], Callable[[Any], Any]]:
+    """Return what is done to a scalar of a logical type when it is written, and when it is read."""
+    name, schema = f"{kind.kind}-{kind.logical_type}", kind.attributes
+    write = _WRITERS.get(name) or LOGICAL_WRITERS.get(name) or (lambda it, _schema: it)
+    read = _READERS.get(name) or LOGICAL_READERS.get(name) or (lambda it, *_schemas: it)
+    return lambda it: write(it, schema), lambda it: read(it, schema, None)
+
+
 def is_mixed(kind: Type) -> bool:
     """Return whether a type is a union of several types besides null."""
     return kind.kind == "union" and sum(each.kind != "null" for each in kind.members) > 1
