@@ -38,7 +38,11 @@ HARMLESS = {
 
 def loaded_by(statement: str) -> set[str]:
     """Top-level names of the modules in a fresh interpreter after the statement."""
-    program = f"import sys; {statement}; print(*{{name.partition('.')[0] for name in sys.modules}})"
+    return {name.partition(".")[0] for name in modules_after(statement)}
+
+
+def modules_after(statement: str) -> set[str]:
+    program = f"import sys; {statement}; print(*sys.modules)"
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60
     )
@@ -48,6 +52,16 @@ def loaded_by(statement: str) -> set[str]:
 @pytest.mark.parametrize("package", ["streamkeep", "streamkeep_common.records", "streamkeep_common.settings"])
 def test_the_sdk_pulls_in_nothing_of_the_extras(package: str) -> None:
     assert not loaded_by(f"import {package}") & EXTRAS
+
+
+@pytest.mark.parametrize("package", ["streamkeep", "streamkeep.blocking"])
+def test_a_producer_loads_neither_the_other_clients_nor_the_tables_of_settings(package: str) -> None:
+    unneeded = {"streamkeep.admin", "streamkeep.consumer", "streamkeep.queues", "streamkeep_common.settings"}
+    assert not modules_after(f"from {package} import Producer") & unneeded
+
+
+def test_the_blocking_clients_register_their_exit_handler_before_a_name_is_used() -> None:
+    assert "streamkeep.blocking.portal" in modules_after("from streamkeep import blocking")
 
 
 def test_clusters_of_processes_are_started_without_the_command_line() -> None:

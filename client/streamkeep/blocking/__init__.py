@@ -25,33 +25,54 @@ producer that the parent has used raises RuntimeError, as does any client under 
 Inside a coroutine, these calls block the program's own event loop. Use `streamkeep` there instead.
 """
 
-from streamkeep import errors
-from streamkeep.admin.access import AccessDecision
-from streamkeep.blocking.admin import Admin
-from streamkeep.blocking.client import Client
-from streamkeep.blocking.consumer import Consumer
-from streamkeep.blocking.delivery import Deliveries, Delivery
-from streamkeep.blocking.producer import Producer, Transaction
-from streamkeep.blocking.queue_consumer import Job, Jobs, QueueConsumer
-from streamkeep.consumer.interceptors import ConsumerInterceptor
-from streamkeep.consumer.metrics import ConsumerMetrics
-from streamkeep.consumer.records import ConsumedBatch, Record
-from streamkeep.errors import StreamkeepError
-from streamkeep.groups.offsets import CommittedOffset
-from streamkeep.offsets import AtTime
-from streamkeep.producer.delivery import RecordMetadata
-from streamkeep.producer.interceptors import ProducerInterceptor
-from streamkeep.producer.metrics import ProducerMetrics
-from streamkeep.producer.record import ProducerRecord
-from streamkeep.queues.interceptors import JobInterceptor
-from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry
-from streamkeep.queues.metrics import QueueMetrics
-from streamkeep.schedules.administration import ScheduleInfo
-from streamkeep.schedules.schedule import Schedule
-from streamkeep.schedules.ticks import Tick
-from streamkeep.security import Password, Tls, Token
-from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.image.access import Acl, Quota
+import importlib
+import typing
+
+# Its exit handlers must be registered before the program's own.
+from streamkeep.blocking import portal  # noqa: F401
+
+if typing.TYPE_CHECKING:
+    from streamkeep import errors
+    from streamkeep.admin.access import AccessDecision
+    from streamkeep.blocking.admin import Admin
+    from streamkeep.blocking.client import Client
+    from streamkeep.blocking.consumer import Consumer
+    from streamkeep.blocking.delivery import Deliveries, Delivery
+    from streamkeep.blocking.producer import Producer, Transaction
+    from streamkeep.blocking.queue_consumer import Job, Jobs, QueueConsumer
+    from streamkeep.consumer.interceptors import ConsumerInterceptor
+    from streamkeep.consumer.metrics import ConsumerMetrics
+    from streamkeep.consumer.records import ConsumedBatch, Record
+    from streamkeep.errors import StreamkeepError
+    from streamkeep.groups.offsets import CommittedOffset
+    from streamkeep.offsets import AtTime
+    from streamkeep.producer.delivery import RecordMetadata
+    from streamkeep.producer.interceptors import ProducerInterceptor
+    from streamkeep.producer.metrics import ProducerMetrics
+    from streamkeep.producer.record import ProducerRecord
+    from streamkeep.queues.interceptors import JobInterceptor
+    from streamkeep.queues.jobs import PauseQueue, Postpone, Reject, Retry
+    from streamkeep.queues.metrics import QueueMetrics
+    from streamkeep.schedules.administration import ScheduleInfo
+    from streamkeep.schedules.schedule import Schedule
+    from streamkeep.schedules.ticks import Tick
+    from streamkeep.security import Password, Tls, Token
+    from streamkeep.topic_partition import TopicPartition
+    from streamkeep_common.image.access import Acl, Quota
+
+_MODULES = {
+    "Admin": "streamkeep.blocking.admin",
+    "Client": "streamkeep.blocking.client",
+    "Consumer": "streamkeep.blocking.consumer",
+    "Deliveries": "streamkeep.blocking.delivery",
+    "Delivery": "streamkeep.blocking.delivery",
+    "Job": "streamkeep.blocking.queue_consumer",
+    "Jobs": "streamkeep.blocking.queue_consumer",
+    "Producer": "streamkeep.blocking.producer",
+    "QueueConsumer": "streamkeep.blocking.queue_consumer",
+    "Transaction": "streamkeep.blocking.producer",
+}
+"""The names that differ from those of `streamkeep`. As there, each is imported on first use."""
 
 __all__ = [
     "AccessDecision",
@@ -93,3 +114,14 @@ __all__ = [
     "Transaction",
     "errors",
 ]
+
+
+def __getattr__(name: str) -> object:
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    found = globals()[name] = getattr(importlib.import_module(_MODULES.get(name, "streamkeep")), name)
+    return found
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

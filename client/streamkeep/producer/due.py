@@ -21,7 +21,6 @@ from streamkeep.producer.record import header_tuple
 from streamkeep_common.due_header import SECONDS_OF_OUR_TIME, ms_of
 from streamkeep_common.due_header import due_of as due_of  # noqa: PLC0414
 from streamkeep_common.queues import DUE_HEADER, MAX_DELAY_MS
-from streamkeep_common.settings.durations import UNITS_MS
 
 Due = datetime | timedelta
 """When a job is due: a time with a time zone, or a delay from now."""
@@ -60,6 +59,8 @@ class Retention(NamedTuple):
 
 def about(length_ms: int) -> str:
     """Format a duration for a message."""
+    from streamkeep_common.settings.durations import UNITS_MS  # slow, since it loads all settings
+
     unit = next((each for each in "dhms" if length_ms >= UNITS_MS[each]), "ms")
     return f"{length_ms / UNITS_MS[unit]:.4g} {unit}"
 

@@ -12,7 +12,6 @@ from streamkeep.producer.due import Retention
 from streamkeep_common import methods
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, UnknownTopicError, raise_if_error
-from streamkeep_common.settings.topic import retained_for
 from streamkeep_common.waiting import given_names, is_unset
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicSettingsRequest
 
@@ -81,6 +80,8 @@ class Retentions:
             last = self._answers[topic].retention if topic in self._answers else Retention()
             unknown = last._replace(length_ms=None, is_known=False)
             return unknown, 0 if isinstance(error, UnknownTopicError) else AFTER_FAILURE_S
+        from streamkeep_common.settings.topic import retained_for  # slow, and most producers send no jobs
+
         settings = {each.name: each.value for each in response.topics[0].settings}
         length_ms = int(settings["retention_ms"])
         waits = any(self._queue in (None, each) for each in retained_for(settings))
