@@ -8,10 +8,10 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
-from streamkeep.consumer.member import Member
 from streamkeep.producer.exit_status import fail_at_exit
 from streamkeep.producer.producer import Producer
 from streamkeep.producer.retentions import Retentions
@@ -22,6 +22,9 @@ from streamkeep.producer.unseen import count_of_records
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import ClosedError, StreamkeepError
 from streamkeep_common.tasks import cancel_and_wait, start_task
+
+if TYPE_CHECKING:
+    from streamkeep.consumer.member import Member
 
 _logger = get_logger(__name__)
 
