@@ -171,6 +171,8 @@ MODEL_SCALARS = [
     (Decimal, DECIMALS),
     (UUID, [UUID(int=1)]),
     (set[float], [{1.0, 2.0}, set(), {math.inf}]),
+    (frozenset[int], [frozenset({8, 1, 16}), frozenset({-1, 3})]),
+    (list[int], [[8, 1], [], {8, 1}]),
     (tuple[float, str], [(1.0, ""), (math.nan, "")]),
     (pydantic.SecretStr, [pydantic.SecretStr("a")]),
     (Annotated[Any, pydantic.AfterValidator(tidy)], TEXTS + FLOATS),
@@ -183,6 +185,15 @@ class Computing(pydantic.BaseModel):
     @pydantic.computed_field
     def computed(self) -> float | None:
         return math.nan if repr(vars(self).get("f0")) in ("1", "-0.0", "'red'") else None
+
+
+class ComputingAndSerializing(Computing):
+    @pydantic.field_serializer("computed")
+    def inverted(self, value):
+        return math.inf if value is None else 0.0
+
+
+BASES = [*[pydantic.BaseModel] * 10, Computing, Computing, ComputingAndSerializing]
 
 
 def annotation(rng, depth):
@@ -206,8 +217,12 @@ def model_type(rng, depth):
     parts = {f"f{number}": annotation(rng, rng.randrange(depth)) for number in range(rng.randint(1, 3))}
     parts["note"] = str | None, lambda: rng.choice([None, None, "a"])
     config = rng.choice(CONFIGS)
-    base = type("Base", (Computing if rng.random() < 0.15 else pydantic.BaseModel,), {"model_config": config})
-    model = pydantic.create_model("M", __base__=base, **{name: (it, ...) for name, (it, _) in parts.items()})
+    base = type("Base", (rng.choice(BASES),), {"model_config": config})
+    declared = {
+        name: (kind, pydantic.Field(serialization_alias=rng.choice([None, None, name.upper()])))
+        for name, (kind, _) in parts.items()
+    }
+    model = pydantic.create_model("M", __base__=base, **declared)
     subclass = pydantic.create_model("Sub", __base__=model, more=(float, math.nan))
 
     def draw():
@@ -229,6 +244,7 @@ def test_a_model_has_the_outcome_that_the_full_checks_give_it(seed, monkeypatch)
             patch.setattr(pydantic_round_trips.RoundTrips, "is_certain_and_finite", lambda *_: False)
             patch.setattr(pydantic_serializer, "is_surely_finite", lambda _value: False)
             patch.setattr(pydantic_differences, "_is_identical", lambda *_: False)
+            patch.setattr(serializer._round_trips, "fields_with_sets", {})
             expected = [outcome(serializer.encode, each) for each in values]
         for value, (kind, result) in zip(values, expected, strict=True):
             assert outcome(serializer.encode, value) == (kind, result), (model.model_fields, value)

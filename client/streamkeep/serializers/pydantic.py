@@ -9,7 +9,7 @@ from math import isfinite
 from typing import Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ValidationError
-from pydantic_core import PydanticSerializationError
+from pydantic_core import PydanticSerializationError, from_json, to_json
 
 from streamkeep.serializers.pydantic_differences import differences
 from streamkeep.serializers.pydantic_round_trips import RoundTrips, is_surely_finite
@@ -53,7 +53,7 @@ class PydanticSerializer(Generic[B]):
             self._check_numbers(value, data)
             is_certain = has_declared_types and round_trips.is_certain(value)
         if round_trips.has_sets:
-            data = with_sorted_sets(value, data)
+            data = with_sorted_sets(value, data, round_trips.fields_with_sets if is_certain else {})
         if not is_certain:
             self._check_read_back(value, data)
         return data
@@ -105,7 +105,7 @@ class PydanticSerializer(Generic[B]):
         if shape.is_read_as_written:
             return self._model.model_validate_json(data)
         try:
-            text = json.dumps(shape.as_read(json.loads(data.decode())))
+            text = to_json(shape.as_read(from_json(data)))
         except (ValueError, RecursionError):
             return self._model.model_validate_json(data)  # raises pydantic's own error
         return self._model.model_validate_json(text)

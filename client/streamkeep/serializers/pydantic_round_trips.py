@@ -32,6 +32,12 @@ class RoundTrips:
         self.classes = {each["cls"] for each in nodes if each["type"] in ("model", "dataclass")}
         """The models and dataclasses that are declared anywhere in the model."""
         self.has_sets = any(each["type"] in ("set", "frozenset") for each in nodes)
+        self.fields_with_sets = {
+            each["cls"]: _fields_with_sets(each["schema"], definitions)
+            for each in nodes
+            if each["type"] == "model" and each["schema"]["type"] == "model-fields"
+        }
+        """Where each model has its sets, in a value that is certain. Others may have them anywhere."""
         self.is_certain = _Tests(definitions, must_be_finite=False).of(model)
         self._is_certain_and_finite = _Tests(definitions, must_be_finite=True).of(model)
 
@@ -102,7 +108,8 @@ class _Tests:
         if config.get("extra_fields_behavior") == "allow":
             tests["__pydantic_extra__"] = self._is_json
         if self._must_be_finite:  # Computed fields are not read back, but may not be null by mistake either.
-            tests |= {each["property_name"]: _is_finite_json for each in inner.get("computed_fields", ())}
+            for each in inner.get("computed_fields", ()):
+                tests[each["property_name"]] = self._test(each["return_schema"])
         return _of_attributes(kind, tests)
 
     def _of_field(self, field: Node) -> Test:
@@ -206,6 +213,25 @@ def _always(_value: Any) -> bool:
 
 
 def _never(_value: Any) -> bool:
+    return False
+
+
+def _fields_with_sets(node: Node, definitions: Mapping[str, Node]) -> list[tuple[str, str]]:
+    return [
+        (name, field.get("serialization_alias") or name)
+        for name, field in node["fields"].items()
+        if _has_sets(_nodes_in(field), definitions, set())
+    ]
+
+
+def _has_sets(nodes: Iterable[Node], definitions: Mapping[str, Node], seen: set[str]) -> bool:
+    for each in nodes:
+        if each["type"] in ("set", "frozenset"):
+            return True
+        if each["type"] == "definition-ref" and (name := each["schema_ref"]) not in seen:
+            seen.add(name)
+            if _has_sets(_nodes_in(definitions.get(name)), definitions, seen):
+                return True
     return False
 
 

@@ -8,25 +8,33 @@ from __future__ import annotations
 import dataclasses
 from collections import deque
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, TypeAlias
 
 from pydantic import BaseModel, RootModel
 from pydantic_core import from_json, to_json
 
+Fields: TypeAlias = Mapping[type, Iterable[tuple[str, str]]]
+"""For some models, the only fields that can contain a set, each with its name in JSON."""
 
-def with_sorted_sets(model: BaseModel, data: bytes) -> bytes:
+
+def with_sorted_sets(model: BaseModel, data: bytes, fields: Fields) -> bytes:
     """`data` is the JSON that pydantic has written for the model."""
     written = from_json(data)
-    _sort_sets(model, written)
+    _sort_sets(model, written, fields)
     return to_json(written)
 
 
-def _sort_sets(value: Any, written: Any) -> None:
-    if isinstance(value, RootModel):
-        _sort_sets(value.root, written)
-    elif isinstance(written, list | dict):
+def _sort_sets(value: Any, written: Any, fields: Fields) -> None:
+    if type(written) not in (list, dict):
+        return
+    if type(value) in fields:
+        for name, alias in fields[type(value)]:
+            _sort_sets(vars(value).get(name), written.get(alias), fields)
+    elif isinstance(value, RootModel):
+        _sort_sets(value.root, written, fields)
+    else:
         for part, written_part in _parts(value, written):
-            _sort_sets(part, written_part)
+            _sort_sets(part, written_part, fields)
         if isinstance(value, set | frozenset) and isinstance(written, list):
             written.sort(key=_rank)
 

@@ -9,12 +9,15 @@ The conversion skips dataclasses, typed dicts and recursive generic models.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from types import UnionType
-from typing import Annotated, Any, Union, get_args, get_origin
+from typing import Annotated, Any, TypeAlias, Union, get_args, get_origin
 
 from pydantic import AliasChoices, BaseModel, Json, RootModel
 from pydantic.fields import FieldInfo
+
+Convert: TypeAlias = Callable[[Any], Any]
 
 
 class Shape:
@@ -23,68 +26,81 @@ class Shape:
     """
 
     def __init__(self, model: type[BaseModel]) -> None:
-        self._model = model
         self.has_json = False
         """Whether the model contains a `Json[...]` field."""
         self.is_read_as_written = True
-        self._inspect(model, set())
+        self._models: dict[type[BaseModel], Convert] = {}
+        self.as_read = self._converter(model)
+        """Converts JSON that the model wrote into JSON that it accepts. Other JSON stays as it is."""
 
-    def as_read(self, written: Any) -> Any:
-        """Convert JSON that the model wrote into JSON that it accepts. Parts that it already accepts are
-        unchanged."""
-        return _as_read(self._model, written)
-
-    def _inspect(self, annotation: Any, seen: set[type[BaseModel]]) -> None:
+    def _converter(self, annotation: Any) -> Convert:
         if _is_json(annotation):
             self.has_json, self.is_read_as_written = True, False
-        if not _is_model(annotation):
-            for part in get_args(annotation):
-                self._inspect(part, seen)
-        elif annotation not in seen:
-            seen.add(annotation)
-            if _computed(annotation) or _renamed(annotation):
-                self.is_read_as_written = False
-            for field in annotation.model_fields.values():
-                self._inspect(_type_of(field), seen)
+            return lambda written: written if isinstance(written, str) else json.dumps(written)
+        if _is_model(annotation):
+            if annotation not in self._models:
+                # The model may contain itself, and so need this before its own converter is complete.
+                self._models[annotation] = lambda written: self._models[annotation](written)  # noqa: PLW0108
+                self._models[annotation] = self._of_model(annotation)
+            return self._models[annotation]
+        origin, arguments = get_origin(annotation), get_args(annotation)
+        if origin is Annotated:
+            return self._converter(arguments[0])
+        parts = list(map(self._converter, arguments))
+        if all(each is _unchanged for each in parts):
+            return _unchanged
+        if origin in (Union, UnionType):
+            return partial(_union_as_read, parts)
+        return partial(_items_as_read, parts, is_variadic=arguments[-1] is Ellipsis)
+
+    def _of_model(self, model: type[BaseModel]) -> Convert:
+        if issubclass(model, RootModel):
+            return self._converter(_type_of(model.model_fields["root"]))
+        names, computed = _renamed(model), _computed(model)
+        members = {
+            alias: convert
+            for name, field in model.model_fields.items()
+            if (convert := self._converter(_type_of(field))) is not _unchanged
+            for alias in _read_names(model, name, field)
+        }
+        if names or computed:
+            self.is_read_as_written = False
+        elif not members:
+            return _unchanged
+        return partial(_model_as_read, names, computed, members)
 
 
-def _as_read(annotation: Any, written: Any) -> Any:
-    if _is_json(annotation):
-        return written if isinstance(written, str) else json.dumps(written)
-    if _is_model(annotation):
-        return _model_as_read(annotation, written)
-    if get_origin(annotation) is Annotated:
-        return _as_read(get_args(annotation)[0], written)
-    if get_origin(annotation) in (Union, UnionType) and written is not None:
-        read = (_as_read(part, written) for part in get_args(annotation))
-        return next((each for each in read if each != written), written)
-    return _items_as_read(get_args(annotation), written)
-
-
-def _items_as_read(parts: Sequence[Any], written: Any) -> Any:
-    """Convert each item of a JSON list or object that a model wrote into the form that the model accepts.
-    `parts` are the type arguments of the field, such as `(str, Item)` for `dict[str, Item]`.
-    """
-    if isinstance(written, dict) and len(parts) == 2:
-        return {name: _as_read(parts[1], item) for name, item in written.items()}
-    if isinstance(written, list) and parts:
-        is_positional = len(parts) == len(written) and parts[-1] is not Ellipsis
-        types = parts if is_positional else [parts[0]] * len(written)
-        return [_as_read(part, item) for part, item in zip(types, written, strict=True)]
+def _unchanged(written: Any) -> Any:
     return written
 
 
-def _model_as_read(model: type[BaseModel], written: Any) -> Any:
-    if issubclass(model, RootModel):
-        return _as_read(_type_of(model.model_fields["root"]), written)
+def _union_as_read(parts: Sequence[Convert], written: Any) -> Any:
+    read = () if written is None else (convert(written) for convert in parts)
+    return next((each for each in read if each != written), written)
+
+
+def _items_as_read(parts: Sequence[Convert], written: Any, *, is_variadic: bool) -> Any:
+    """Convert each item of a JSON list or object. `parts` has a converter for each type argument of the
+    field, such as those for `str` and `Item` in `dict[str, Item]`.
+    """
+    if isinstance(written, dict) and len(parts) == 2:
+        return {name: parts[1](item) for name, item in written.items()}
+    if not isinstance(written, list):
+        return written
+    if len(parts) == len(written) and not is_variadic:
+        return [convert(item) for convert, item in zip(parts, written, strict=True)]
+    return list(map(parts[0], written))
+
+
+def _model_as_read(
+    names: Mapping[str, str], computed: set[str], members: Mapping[str, Convert], written: Any
+) -> Any:
     if not isinstance(written, dict):
         return written
-    names, computed = _renamed(model), _computed(model)
     read = {names.get(name, name): item for name, item in written.items() if name not in computed}
-    for name, field in model.model_fields.items():
-        for alias in _read_names(model, name, field):
-            if alias in read:
-                read[alias] = _as_read(_type_of(field), read[alias])
+    for name, convert in members.items():
+        if name in read:
+            read[name] = convert(read[name])
     return read
 
 

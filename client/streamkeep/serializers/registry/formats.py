@@ -101,6 +101,8 @@ class MessageFormat:
         return self._prefix + self._serializer.encode(value)
 
     def decode(self, payload: bytes) -> Message:
+        if payload.startswith(self._prefix):  # It takes longer to parse the indexes than a small message.
+            return self._serializer.decode(payload[len(self._prefix) :])
         return self._serializer.decode(_split_indexes(payload)[1])
 
 
