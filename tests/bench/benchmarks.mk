@@ -2,7 +2,7 @@
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-celery bench-streams bench-connect bench-http-sink bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
 	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule bench-lone-send \
-	bench-scaling-model bench-shards bench-joins bench-segments
+	bench-scaling-model bench-shards bench-joins bench-serializers bench-segments
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -23,6 +23,9 @@ bench-bulk: setup ## The SDK's bulk rates beside the last release (ROUNDS, PEERS
 
 bench-lone-send: setup ## The caller's CPU time for one awaited send, beside confluent-kafka and the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lone_send $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+
+bench-serializers: setup ## The CPU time of serializers and of importing Producer, beside their libraries and the last release (PEERS=none)
+	$(BIN)/python -m tests.bench.serializers $(if $(PEERS),--peers $(PEERS))
 
 # ROWS is any of kafka, records, commits, transactions and jobs. FUNCTIONS=30 lists each row's dearest functions instead.
 # CHECK=1 compares with tests/bench/instructions/accepted.toml, as CI does.

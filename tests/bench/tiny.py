@@ -68,6 +68,7 @@ SIZES = {
     "bench.scaling.shards": ("--shards 2 --seconds 1", {"WARM_UP_S": 1}),
     "bench.schedule": ("--jobs 6000 --rounds 1", {"BURST": 10_000, "WATCH_S": 1}),
     "bench.segments": ("--segments 40 --rounds 1 --peers none", {}),
+    "bench.serializers": ("--peers none", {"MEASUREMENT_S": 0, "IMPORT_ROUNDS": 1}),
     "bench.share_groups": (
         "--records 3000 --rounds 1 --peers none",
         {"MAX_WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},
