@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
@@ -24,6 +25,8 @@ from tests.simulator.replication.world import Plan, ReplicationWorld
 from tests.simulator.seed_run import Result, run_story, trouble
 from tests.simulator.simulation import Simulation
 
+FILLING_S = 8.0
+"""Long enough for the writers to close some segments."""
 SMALLER = (
     (followed, "FAR_BEHIND_BYTES", 8 * KIB),
     (followed, "CAUGHT_UP_BYTES", 2 * KIB),
@@ -33,7 +36,10 @@ SMALLER = (
 )
 
 
-async def story(simulation: Simulation, watch: Watch, *, compaction: bool, holes: bool) -> Result:
+async def story(
+    simulation: Simulation, watch: Watch, *, compaction: bool, holes: bool, is_brief: bool = False
+) -> Result:
+    """A brief one has no other faults than lost segments."""
     plan = Plan.draw(simulation)
     if compaction:
         plan = plan.with_compaction(simulation.rng("compaction"))
@@ -43,10 +49,11 @@ async def story(simulation: Simulation, watch: Watch, *, compaction: bool, holes
         lookups = Lookups(world)
         if holes:
             lookups.start("first")
-        await outlast_a_sickness(world)
+        await (asyncio.sleep(FILLING_S) if is_brief else outlast_a_sickness(world))
         faults = FAULTS_WITH_COMPACTION if compaction else FAULTS
         async with losing_segments(world) if holes else nullcontext():
-            await trouble(world, faults | VERDICTS, simulation.rng("faults"))
+            if not is_brief:
+                await trouble(world, faults | VERDICTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
         await require_mended(world)
@@ -96,6 +103,13 @@ def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True, ho
         keep_trace=keep_trace,
         has_rows=True,
     )
+
+
+def run_brief_seed_with_holes(seed: int) -> Result:
+    """All brokers of a world with a compacted topic lose segments, twice. Raises SeedFailedError."""
+    watch = Watch()
+    brief = partial(story, watch=watch, compaction=True, holes=True, is_brief=True)
+    return run_story(seed, brief, shortened=shortened(watch), has_rows=True)
 
 
 def run_short_seed(seed: int, story: Callable[[ReplicationWorld], Awaitable[None]]) -> Result:
