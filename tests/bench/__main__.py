@@ -22,6 +22,9 @@ from tests.bench.report import LATENCY_TOPICS, RATES, Figures, report, resident_
 from tests.bench.rounds import Round
 
 WORK = Path(__file__).resolve().parents[2] / ".bench"
+BACKLOG_PARTITIONS = 6
+BACKLOG_SIZE = 1_000
+BACKLOG_RECORDS = (150_000, 600_000)
 
 
 def memory(kafka: Kafka, ours: Streamkeep) -> str:
@@ -60,12 +63,36 @@ def measure(
     return theirs, mine
 
 
+def compare_backlogs(arguments: argparse.Namespace, their_driver: Driver, our_driver: Driver) -> None:
+    """Print the rates at which both read large records. A topic is filled once, and read in every round."""
+    sides = [(their_driver, "plain", "records"), (our_driver, "send_many", "batches")]
+    for records in (int(each * arguments.share) for each in BACKLOG_RECORDS):
+        rates = Figures()
+        shapes = [
+            Round(driver, 0, share=1).fill(writer, BACKLOG_PARTITIONS, BACKLOG_SIZE, records)
+            for driver, writer, _ in sides
+        ]
+        for number in range(arguments.rounds + 1):
+            for (driver, _, reader), shape in zip(sides, shapes, strict=True):
+                seconds = Round(driver, number, share=1).consume(reader, shape)
+                if number > 0:
+                    rates.add(reader, records / seconds)
+        ours, theirs = rates.median("batches"), rates.median("records")
+        print(
+            f"consume {records:,} records of {BACKLOG_SIZE} B, {BACKLOG_PARTITIONS}p: "
+            f"Streamkeep {ours:,.0f}/s, Kafka {theirs:,.0f}/s, {ours / theirs:.2f}x   "
+            f"spread {rates.spread('batches'):.2f}, {rates.spread('records'):.2f}"
+        )
+
+
 def options() -> argparse.Namespace:
     """Of the command line."""
     parser = argparse.ArgumentParser(prog="make bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="counted rounds (default 3)")
     parser.add_argument("--nodes", type=int, choices=sorted(RATES), default=3, help="of each (default 3)")
-    parser.add_argument("--only", choices=("records", "transactions"), help="one part (default: both)")
+    parser.add_argument(
+        "--only", choices=("records", "transactions", "backlog"), help="one part (default: the first two)"
+    )
     parser.add_argument("--share", type=float, default=1.0, help="of the records (default 1: 2 M of 100 B)")
     parser.add_argument(
         "--kafka-batch-bytes",
@@ -96,12 +123,14 @@ def compare_records(kafka: Kafka, ours: Streamkeep, folder: Path, arguments: arg
         servers=kafka.pids(),
     )
     our_driver = Driver(ours.python, "drive_streamkeep.py", ours.bootstrap, replicas=nodes)
-    theirs, mine = measure(folder, arguments, their_driver, our_driver)
-    their_driver.close()
-    our_driver.close()
     print(f"nodes and replicas: {nodes}; an acknowledgement means, on all replicas in sync:")
     print("Streamkeep fsync, Kafka page cache")
-    report(nodes, theirs, mine, disk_mb_s=disk_mb_s)
+    if arguments.only == "backlog":
+        compare_backlogs(arguments, their_driver, our_driver)
+    else:
+        report(nodes, *measure(folder, arguments, their_driver, our_driver), disk_mb_s=disk_mb_s)
+    their_driver.close()
+    our_driver.close()
     PEER_CPU.report()
     print(f"memory, after: {memory(kafka, ours)}")
 
@@ -119,7 +148,7 @@ def main() -> int:
         print(f"memory, idle: {memory(kafka, ours)}")
         if arguments.only != "transactions":
             compare_records(kafka, ours, folder, arguments)
-        if arguments.only != "records":
+        if arguments.only in (None, "transactions"):
             transactions.compare(kafka, ours, nodes=nodes, rounds=arguments.rounds, share=arguments.share)
         return 0
     finally:

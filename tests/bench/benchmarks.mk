@@ -1,17 +1,19 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-celery bench-streams bench-connect bench-http-sink bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule bench-lone-send \
+	memory catch-up bench-records bench-transactions bench-backlog bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule bench-lone-send \
 	bench-scaling-model bench-shards bench-joins bench-serializers bench-segments
 
-# ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
+# ONLY=records or ONLY=transactions runs one half, and ONLY=backlog only reads large records from six partitions.
+# FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
-	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER)) $(addprefix --only ,$(filter records transactions,$(ONLY)))
+	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER)) $(addprefix --only ,$(filter records transactions backlog,$(ONLY)))
 
 # A short run: NODES=1 FORMS=compiled PEERS=kafka ROUNDS=3. PEERS=kafka omits the last release.
-# BRIEF=1 measures only uncompressed Java batches and lone records.
-bench-kafka-protocol: setup ## Kafka's clients, beside Kafka and the last release; needs java, mvn and cc (RECORDS, ROUNDS, NODES, PEERS, FORMS)
-	$(BIN)/python -m tests.bench.kafka_protocol $(if $(BRIEF),--brief) $(if $(PEERS),--peers $(PEERS)) $(if $(FORMS),--forms $(FORMS)) $(if $(RECORDS),--records $(RECORDS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
+# ROWS=bulk measures only producing and consuming at full speed, and ROWS=brief uncompressed Java batches and lone records.
+# RECORDS may name several sizes.
+bench-kafka-protocol: setup ## Kafka's clients, beside Kafka and the last release; needs java, mvn and cc (ROWS, RECORDS, ROUNDS, NODES, PEERS, FORMS)
+	$(BIN)/python -m tests.bench.kafka_protocol $(if $(ROWS),--rows $(ROWS)) $(if $(PEERS),--peers $(PEERS)) $(if $(FORMS),--forms $(FORMS)) $(if $(RECORDS),--records $(RECORDS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
 
 # PEERS is release, kafka or none; by default both. Without RATES, the rate rises until a system misses 100 ms.
 # A short run: RATES=500,2000 DURATION=5 WARM_UP=20.
@@ -140,7 +142,7 @@ bench-catch-up: setup ## How fast a replica that is 1 GB behind catches up
 	$(BIN)/python -m tests.trials.replication.catch_up
 
 # Other names for the same benchmarks.
-bench-records bench-transactions: bench-kafka
+bench-records bench-transactions bench-backlog: bench-kafka
 compaction-speed: bench-compaction
 pipes: bench-pipes
 metadata-scale: bench-metadata

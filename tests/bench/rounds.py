@@ -42,6 +42,16 @@ class Round:
         for shape in shapes:
             self._driver.run(operation="delete", **shape)
 
+    def fill(self, mode: str, partitions: int, size: int, records: int) -> Mapping[str, object]:
+        """Produce to a new topic, which can then be read several times, and return its shape."""
+        shape = self._topic(f"backlog-{partitions}-{size}-{records}", partitions, size, records)
+        self._driver.run(operation="produce", mode=mode, **shape)
+        return shape
+
+    def consume(self, mode: str, shape: Mapping[str, object]) -> float:
+        """Return the seconds that reading a filled topic takes."""
+        return self._seconds("consume", mode, shape)
+
     def callers(self) -> Iterator[tuple[str, float]]:
         """64 tasks that each wait for one record after the other."""
         shape = self._topic("callers", 1, 100, CALLER_RECORDS)
