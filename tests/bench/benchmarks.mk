@@ -1,5 +1,5 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
-.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-celery bench-streams bench-connect bench-http-sink bench-postgres bench-authorizer bench-tls \
+.PHONY: bench-kafka-protocol bench-kafka bench-groups bench-idle bench-queues bench-celery bench-streams bench-connect bench-http-sink bench-sinks bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
 	memory catch-up bench-records bench-transactions bench-backlog bench-tables bench-console bench-fleet bench-bulk bench-instructions bench-lockstep bench-neighbours bench-flushes bench-mirror bench-scale bench-forks bench-gateway bench-registry bench-tier bench-share-groups bench-schedule bench-lone-send \
 	bench-scaling-model bench-shards bench-joins bench-serializers bench-segments
@@ -83,6 +83,10 @@ bench-connect: setup ## Memory of idle connectors, and the pause when a worker f
 
 bench-http-sink: setup ## The http sink into ClickHouse, beside curl; needs Debian's apt-get
 	$(BIN)/python -m tests.bench.http_sink
+
+bench-sinks: setup ## The CPU time of the Parquet sink beside pyarrow, and of the sql sink beside json.loads and COPY (ROUNDS)
+	tests/connectors/servers.sh postgresql
+	$(BIN)/python -m tests.bench.sinks $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-postgres: setup ## The postgres source beside pg_recvlogical, and the sql sink
 	tests/connectors/servers.sh postgresql

@@ -73,6 +73,7 @@ SIZES = {
         "--records 3000 --rounds 1 --peers none",
         {"MAX_WARM_UP_ROUNDS": 0, "CONSUMERS": (2,), "PACED_TOPICS": 1, "PACED_POLLS": 20},
     ),
+    "bench.sinks": ("--rounds 1", {"SIZES": (600,)}),
     "bench.streams.__main__": (
         "--rounds 1 --peers none",
         {"OURS": ["memory", "exactly_once-key_by"], "TABLE_ROWS": 2_000},
