@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
-from itertools import repeat
+from itertools import groupby, repeat
 from operator import length_hint
 from typing import Any, Generic, NamedTuple, TypeVar, overload
 
@@ -63,8 +63,8 @@ class DecodedRecord(Record):
 class ColumnarRecords(Sequence[Record]):
     """Records of one partition, stored as parallel lists. A Record is created each time that one is read.
 
-    Creating them is most of the work of a sink that only forwards values. Such a sink sets
-    `accepts_columnar`, and reads the values with `values_of`.
+    Creating them is most of the work of a sink that handles whole columns. Such a sink sets
+    `accepts_columnar`, and reads them with `values_of` and the like.
     """
 
     topic: str
@@ -189,6 +189,38 @@ def total_length(column: Sequence[bytes | None]) -> int:
 
 def values_of(records: Sequence[Record]) -> Sequence[bytes | None]:
     return records.values if isinstance(records, ColumnarRecords) else [each.value for each in records]
+
+
+def headers_of(records: Sequence[Record]) -> Sequence[Sequence[tuple[str, bytes]]]:
+    return records.headers if isinstance(records, ColumnarRecords) else [each.headers for each in records]
+
+
+def keys_of(records: Sequence[Record]) -> Sequence[bytes | None]:
+    return records.keys if isinstance(records, ColumnarRecords) else [each.key for each in records]
+
+
+def offsets_of(records: Sequence[Record]) -> Sequence[int | None]:
+    return records.offsets if isinstance(records, ColumnarRecords) else [each.offset for each in records]
+
+
+def partitions_of(records: Sequence[Record]) -> Sequence[int | None]:
+    if isinstance(records, ColumnarRecords):
+        return [records.partition] * len(records)
+    return [each.partition for each in records]
+
+
+def timestamps_of(records: Sequence[Record]) -> Sequence[int]:
+    """Return the timestamps in milliseconds, with 0 for a record that has none."""
+    if isinstance(records, ColumnarRecords):
+        return records.timestamps_ms
+    return [each.timestamp_ms or 0 for each in records]
+
+
+def runs_of(items: Iterable[object]) -> Iterator[slice]:
+    """Yield the place of each run of equal items."""
+    start = 0
+    for _, run in groupby(items):
+        yield slice(start, start := start + len(list(run)))
 
 
 def are_rows(records: Sequence[Record]) -> bool:

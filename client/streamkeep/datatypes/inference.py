@@ -7,12 +7,15 @@ or another program can have written them, and then the type is inferred.
 from __future__ import annotations
 
 import re
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from copy import copy, deepcopy
 from datetime import timedelta
 from decimal import Decimal
-from itertools import chain
+from itertools import chain, filterfalse
+from operator import itemgetter
+from types import NoneType
 from typing import Any
 from uuid import UUID
 
@@ -31,7 +34,7 @@ from streamkeep.datatypes.declarations import (
     map_type,
     struct_type,
 )
-from streamkeep.datatypes.ticks import interval_of, moment_of
+from streamkeep.datatypes.ticks import USUAL_TIMES, interval_of, moment_of
 
 MAX_MEMBERS = 1_000
 """The most fields of one object that are inferred. Without a limit, objects whose field names are data, such
@@ -56,6 +59,12 @@ _OTHER_TIME = re.compile(
     r"|\d\d?:\d\d(:\d\d([.,]\d+)?)? ?([AP]M|Z|[-+][\d:]+)?",
     re.ASCII | re.IGNORECASE,
 )
+_USUAL_TEXTS = {
+    "uuid": _UUID,
+    **{kind: re.compile(pattern, re.ASCII) for kind, pattern in USUAL_TIMES.items()},
+}
+"""A text that matches one of these tells nothing but its kind."""
+_TO_ONES = str.maketrans("23456789", "11111111")
 _PLACEHOLDERS = frozenset({"", "-", "na", "n/a", "#n/a", "nan", "null", "none", "\\n"})
 _SIMPLE_KINDS = {bool: "boolean", float: "double", bytes: "bytes", UUID: "uuid", timedelta: "duration"}
 
@@ -148,18 +157,16 @@ class Shape:
 
     def add(self, values: Iterable[Any]) -> None:
         """Add sampled values."""
-        by_type = defaultdict(list)
-        for value in values:
-            by_type[type(value)].append(value)
-        by_type.pop(type(None), None)
-        for python_type, alike in by_type.items():
+        for python_type, alike in _by_type(list(values)).items():
             self._counts[int if python_type is Decimal else python_type] += len(alike)
             if python_type in _SIMPLE_KINDS:
                 self._kinds.add(_SIMPLE_KINDS[python_type])
-            elif python_type in (int, Decimal):
-                self._add_numbers(alike if python_type is Decimal else (min(alike), max(alike), 0))
+            elif python_type is int:
+                self._add_numbers((min(alike), max(alike), 0))
+            elif python_type is Decimal:
+                self._add_numbers(_representatives(alike))
             elif python_type is str:
-                self._add_texts(set(alike))
+                self._add_texts(alike)
             elif python_type in (dict, list):
                 self._add_nested(alike)
             else:
@@ -173,8 +180,9 @@ class Shape:
 
     def add_objects(self, objects: list[dict[str, Any]], published: Iterable[ColumnType]) -> None:
         """Add records' values, and the types that their headers publish for the fields that they have."""
-        for name in dict.fromkeys(chain.from_iterable(objects)):
-            self.member(name)
+        if not self.members.keys() >= set().union(*objects):
+            for name in dict.fromkeys(chain.from_iterable(objects)):
+                self.member(name)
         for name, column_type in chain.from_iterable(each.members.items() for each in published):
             if name in self.members:
                 self.members[name].expect(column_type)
@@ -218,13 +226,18 @@ class Shape:
         return not self._kinds.isdisjoint(("long", "decimal"))
 
     def surely_fits(self, column_type: ColumnType) -> bool:
-        """Return whether it is known without converting them that all the JSON values fit a type."""
+        """Return whether it is known without converting them that all the JSON values fit a type, if times
+        may be cut to microseconds.
+        """
         if column_type == TEXT:
             return self._counts.keys() <= {str}
-        is_plain = column_type.kind in ("integer", "double", "boolean")
-        return not self._kinds or (
-            is_plain and self._kinds <= _HOLDS[column_type.kind] and str not in self._counts
-        )
+        kind = column_type.kind
+        if not self._kinds or not self._kinds <= _HOLDS.get(kind, set()):
+            return not self._kinds
+        if column_type.size:
+            precision, scale = column_type.size
+            return self._places <= scale and self._whole_digits <= precision - scale
+        return kind in USUAL_TIMES or (kind in ("integer", "double", "boolean") and str not in self._counts)
 
     def with_hint(self, hint: ColumnType | None) -> Shape:
         """Return a shape that expects the hinted type, if no other is known and the values fit it."""
@@ -349,9 +362,13 @@ class Shape:
             self._places = max(self._places, scale - len(digits) + len(bytes(digits).rstrip(b"\0")))
         self._whole_digits = max(self._whole_digits, number.adjusted() + 1 if number else 0)
 
-    def _add_texts(self, texts: Iterable[str]) -> None:
-        for text in texts:
-            if len(self._plain_texts) >= (1 if self._is_basic else _MAX_ODD_TEXTS):
+    def _add_texts(self, texts: list[str]) -> None:
+        for kind, form in _USUAL_TEXTS.items():
+            if texts and not self._is_surely_text() and form.fullmatch(texts[0]):
+                self._kinds.add(kind)
+                texts = list(filterfalse(form.fullmatch, texts))
+        for text in texts if self._is_surely_text() else set(texts):
+            if self._is_surely_text():
                 return
             if text not in self._plain_texts:
                 self._kinds.add(
@@ -359,6 +376,9 @@ class Shape:
                 )
                 if kind == "text":
                     self._plain_texts.add(text[: _LONGEST_SPECIAL_TEXT + 1])
+
+    def _is_surely_text(self) -> bool:
+        return len(self._plain_texts) >= (1 if self._is_basic else _MAX_ODD_TEXTS)
 
     def _text_kind(self, text: str) -> str:
         if _NUMBER.fullmatch(text):
@@ -391,11 +411,7 @@ class Shape:
         if is_list or (self._expected and self._expected.kind == "map"):
             self.item_shape().add(chain.from_iterable(values if is_list else map(dict.values, values)))
             return
-        columns = defaultdict(list)
-        for value in values:
-            for name, item in value.items():
-                columns[name].append(item)
-        for name, items in columns.items():
+        for name, items in _by_member(values).items():
             if member := self.member(name):
                 member.add(items)
 
@@ -505,6 +521,39 @@ def is_evident(column_type: ColumnType, values: Iterable[Any]) -> bool:
     if column_type != TEXT:
         return False
     return not any(moment_of(each) or _UUID.fullmatch(each) for each in set(values) if each)
+
+
+def _by_type(values: list[Any]) -> dict[type, list[Any]]:
+    """Group the values that are not null by their type, in the order in which the types first appear."""
+    types = dict.fromkeys(map(type, values))
+    return {
+        each: values if len(types) == 1 else [value for value in values if type(value) is each]
+        for each in types
+        if each is not NoneType
+    }
+
+
+def _by_member(objects: list[dict[str, Any]]) -> dict[str, list[Any]]:
+    """Return the values of each member, in the order in which the members first appear."""
+    names = set().union(*objects)
+    if sum(map(len, objects)) == len(names) * len(objects):
+        return {name: list(map(itemgetter(name), objects)) for name in objects[0]}
+    # Searching every object for every name would be quadratic where the names are data.
+    members = defaultdict(list)
+    for name, value in chain.from_iterable(map(dict.items, objects)):
+        members[name].append(value)
+    return members
+
+
+def _representatives(numbers: Sequence[Decimal]) -> Iterable[Decimal]:
+    """Return fewer numbers that have the same kinds and sizes.
+
+    A double holds every short number, whose size depends only on where it has its zeros and its point.
+    """
+    text = " ".join(map(str, numbers))
+    forms = set(text.translate(_TO_ONES).split())
+    is_short = "E" not in text.upper() and max(map(len, forms)) <= sys.float_info.dig
+    return map(Decimal, forms) if is_short else numbers
 
 
 def _merged(first: ColumnType, second: ColumnType) -> ColumnType:

@@ -21,6 +21,19 @@ _ISO = re.compile(
     rf"([-+]?\d{{4,9}})-(\d\d)-(\d\d)(?:[T ]{_CLOCK}(Z| UTC| ?[-+](?:[01]\d|2[0-3])(?::?[0-5]\d)?)?)?( BC)?",
     re.ASCII,
 )
+_USUAL_DATE = (
+    r"(?:19|20|21)(?:\d\d-(?:(?:0[1-9]|1[0-2])-(?:0[1-9]|1\d|2[0-8])|(?:0[13-9]|1[0-2])-(?:29|30)"
+    r"|(?:0[13578]|1[02])-31)|(?:0[48]|[2468][048]|[13579][26])-02-29)"
+)
+_USUAL_LOCAL = rf"{_USUAL_DATE}[T ](?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{{1,6}})?"
+USUAL_TIMES = {
+    "date": _USUAL_DATE,
+    "local_timestamp": _USUAL_LOCAL,
+    "timestamp": rf"{_USUAL_LOCAL}(?:Z|[-+](?:0\d|1[0-4]):[0-5]\d)",
+}
+"""ASCII patterns for the way in which most programs write each kind of moment. They match only valid times,
+which every type of their kind holds exactly, and which PostgreSQL reads just as `moment_of` does.
+"""
 _PART = r"(?:(-?\d{1,20})%s)?"
 _DURATION = re.compile(
     rf"(-?)P(?=.){_PART % 'Y'}{_PART % 'M'}{_PART % 'W'}{_PART % 'D'}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from codecs import BOM_UTF8
+from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
@@ -16,6 +17,7 @@ _STRING_OR_NON_FINITE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|(NaN|-?Infinity)', r
 _FORMULA = re.compile(r"[\t\r\n]|[\s\0]*[-=+@\uff0d\uff1d\uff0b\uff20]")
 _NEGATIVE_NUMBER = re.compile(r"-([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?")
 _DECODER = msgspec.json.Decoder(float_hook=Decimal)
+_OBJECT_DECODER = msgspec.json.Decoder(dict[str, Any], float_hook=Decimal)
 _NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
@@ -79,6 +81,14 @@ def decode_object(data: bytes) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise ValueError(f"{excerpt(value)} is not a JSON object")
     return value
+
+
+def decode_objects(documents: Iterable[bytes]) -> list[dict[str, Any]]:
+    """Like `decode_object` for each document, but the ValueError does not say which has failed."""
+    try:
+        return list(map(_OBJECT_DECODER.decode, documents))
+    except (msgspec.DecodeError, RecursionError, ArithmeticError) as error:
+        raise ValueError(str(error)) from None
 
 
 def as_text(value: object) -> str:

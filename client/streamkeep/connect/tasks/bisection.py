@@ -64,7 +64,7 @@ class Bisector:
         first = await self.call_in_parts(span._replace(end=middle), records[:cut])
         return [*first, *await self.call_in_parts(span._replace(start=middle), records[cut:])]
 
-    async def call_whole(self, span: Range, records: Sequence[Record]) -> list[Record]:
+    async def call_whole(self, span: Range, records: Sequence[Record]) -> Sequence[Record]:
         """Remove bad records until the sink accepts all remaining records in a single call, and return those
         records. The same record may be passed several times, so the sink's call must have no side effects.
         """
@@ -76,7 +76,7 @@ class Bisector:
                 records = await self._without(records, [await self._first_conflict(span, records)], error)
             else:
                 records, has_bisected = await self.call_in_parts(span, records), True
-        return list(records)
+        return records
 
     async def _first_conflict(self, span: Range, records: Sequence[Record]) -> int:
         """Return the offset of the first record that the sink cannot accept together with the records before

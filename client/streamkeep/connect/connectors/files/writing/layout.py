@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain, compress, groupby
 from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Refused, Rejected
@@ -16,9 +17,11 @@ from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.rows import RECORD_TYPE, Rows, changes_of, chunks_of
 from streamkeep.connect.connectors.files.writing.table_renames import table_of
+from streamkeep.connect.records import headers_of, timestamps_of, values_of
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion, Converter
 from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, hinted_types
 from streamkeep.datatypes.inference import Shape
+from streamkeep.datatypes.ticks import USUAL_TIMES
 from streamkeep.datatypes.times import TimeFormats, format_of, time_of_ms
 from streamkeep.datatypes.values import decode_object
 from streamkeep_common.settings.moments import TimeError
@@ -26,7 +29,6 @@ from streamkeep_common.settings.moments import TimeError
 MAX_COLUMNS = 1_000
 _MAX_FOLDER_COLUMNS = 10 * MAX_COLUMNS
 _MAX_DEPTH = 200
-_USUAL_TIMES_MS = range(10**13)
 _EXACT = Conversion("known", truncates_times=True, counts_months=True)
 
 
@@ -35,12 +37,18 @@ class Column(NamedTuple):
 
     column_type: ColumnType
     convert: Converter
+    time_format: str | None = None
+
+    @property
+    def reads_other_times(self) -> bool:
+        """Whether text that looks like ISO 8601 may mean something else, as with "%Y-%d-%m"."""
+        return self.time_format is not None and self.column_type.kind in USUAL_TIMES
 
 
 class Contents(NamedTuple):
     """The contents of the files that a sink is about to write, which all have the same columns."""
 
-    folders: dict[str, list[Record]]
+    folders: Mapping[str, Sequence[Record]]
     """The records of each output folder's file."""
     columns: Mapping[str, Column]
     """The columns of the records' own fields. Only Parquet has types for those that are not declared."""
@@ -105,13 +113,14 @@ class _Flush:
             self._rows.metadata.pop(RECORD_TYPE, None)
         declared = self._declared()
         columns = {name: Column(TEXT, str) for name in (*declared, *self._names)}
-        checks = {name: each.convert for name, each in declared.items()}
+        checks = {name: each.convert for name, each in declared.items() if not self._surely_fits(name, each)}
         if self._layout.file_format == "parquet":
             checks |= self._choose_types(declared)
             types = {name: self._folder.types[name] for name in columns}
             columns = {name: Column(each, _EXACT.to(each)) for name, each in types.items()}
         self._check_values(checks, declared)
-        return Contents(self._folders, columns | declared, self._rows, self._folder)
+        folders = self._folders if self._layout.levels or not self._records else {"": self._records}
+        return Contents(folders, columns | declared, self._rows, self._folder)
 
     # --- rows and their folders ---
 
@@ -127,55 +136,83 @@ class _Flush:
             self._rows.metadata[RECORD_TYPE] = TEXT
 
     def _read(self, start: int, records: Sequence[Record]) -> None:
-        alike: defaultdict[Renaming, list[dict[str, Any]]] = defaultdict(list)
-        has_types = self._layout.file_format == "parquet"
-        for index, record in enumerate(records, start):
-            try:
-                fields = self._rows.fields(record)
-                self._check(record, fields)
-                self._folders[self._folder_of(record, fields) if self._layout.levels else ""].append(record)
-            except ValueError as error:
-                self._rejected[str(error)].append(index)
-                continue
-            if has_types and fields:
-                alike[self._rows.renaming(record)].append(fields)
-                if record.headers:
-                    self._hints |= hinted_types(record.headers)
-        for renaming, rows in alike.items():
-            published = renaming.published
-            self._shapes.setdefault(renaming, Shape()).add_objects(rows, [published] if published else [])
+        rows: list[dict[str, Any]] = []
+        # A record's folder depends on the names that are known so far, which each run may add to.
+        for run in self._rows.runs(records) if self._layout.levels else [slice(0, len(records))]:
+            rows += self._checked_rows(start + run.start, records[run])
+        if self._layout.file_format == "parquet" and not self._rejected:
+            self._add_shapes(records, rows)
 
-    def _check(self, record: Record, fields: dict[str, Any]) -> None:
-        layout, value = self._layout, record.value or b""
-        if layout.metadata and (record.timestamp_ms or 0) not in _USUAL_TIMES_MS:
-            time_of_ms(record.timestamp_ms)
-        if len(value) > _MAX_DEPTH and value.count(b"[") + value.count(b"{") > _MAX_DEPTH:
-            _check_depth(fields)
+    def _add_shapes(self, records: Sequence[Record], rows: list[dict[str, Any]]) -> None:
+        alike: defaultdict[Renaming, list[dict[str, Any]]] = defaultdict(list)
+        for run in self._rows.runs(records):
+            if any(rows[run]):
+                alike[self._rows.renaming(records[run.start])] += filter(None, rows[run])
+        for headers, _ in groupby(compress(headers_of(records), rows)):
+            self._hints |= hinted_types(headers)
+        for renaming, own in alike.items():
+            published = renaming.published
+            self._shapes.setdefault(renaming, Shape()).add_objects(own, [published] if published else [])
+
+    def _checked_rows(self, start: int, records: Sequence[Record]) -> list[dict[str, Any]]:
+        """Return the records' fields. If some are invalid, note those by halving, and return nothing."""
+        try:
+            rows = self._rows.fields(records)
+            self._check(records, rows)
+        except ValueError as error:
+            if not (half := len(records) // 2):
+                self._rejected[str(error)].append(start)
+            else:
+                self._checked_rows(start, records[:half])
+                self._checked_rows(start + half, records[half:])
+            return []
+        if self._layout.levels:
+            self._add_to_folders(start, records, rows)
+        return rows
+
+    def _check(self, records: Sequence[Record], rows: list[dict[str, Any]]) -> None:
+        layout = self._layout
+        if layout.metadata:
+            times_ms = timestamps_of(records)
+            time_of_ms(min(times_ms))
+            time_of_ms(max(times_ms))
+        _check_depths(values_of(records), rows)
+        names: set[str] = set().union(*rows)
         if layout.file_format == "jsonl":
-            if RECORD_TYPE in fields:
+            if RECORD_TYPE in names:
                 self._names[RECORD_TYPE] = None
-        elif not (fields or layout.declared or layout.metadata):
+        elif not (layout.declared or layout.metadata or all(rows)):
             raise ValueError("the value has no fields to write as columns")
-        elif not fields.keys() <= self._names.keys():
-            if len({*self._names, *fields, *layout.declared, *self._rows.metadata}) > MAX_COLUMNS:
+        elif not self._names.keys() >= names:
+            if len({*self._names, *names, *layout.declared, *self._rows.metadata}) > MAX_COLUMNS:
                 raise ValueError(
                     f"the file would have more than {MAX_COLUMNS} columns; use the format 'jsonl' instead"
                 )
-            self._names |= dict.fromkeys(fields)
+            self._names |= dict.fromkeys(chain.from_iterable(rows))
 
-    def _folder_of(self, record: Record, fields: dict[str, Any]) -> str:
+    def _add_to_folders(self, start: int, records: Sequence[Record], rows: list[dict[str, Any]]) -> None:
+        records, levels = list(records), self._layout.levels
+        rows = list(map(self._path_fields, records, rows))
+        if self._paths_use_metadata:
+            rows = self._rows.with_metadata(records, rows)
+        for index, (record, row) in enumerate(zip(records, rows, strict=True), start):
+            try:
+                self._folders[folder_of(levels, row, record.timestamp_ms, self._folder)].append(record)
+            except ValueError as error:
+                self._rejected[str(error)].append(index)
+
+    def _path_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
         if record.value is None and record.key and record.key.startswith(b"{"):
             with suppress(ValueError):  # A tombstone joins the rows that it deletes, if its key says where.
-                fields = {
+                return {
                     self._folder.column_path((it,))[0]: each for it, each in decode_object(record.key).items()
                 }
-        row = self._rows.with_metadata(record, fields) if self._paths_use_metadata else fields
-        return folder_of(self._layout.levels, row, record.timestamp_ms, self._folder)
+        return fields
 
     def _check_path_fields(self) -> None:
         """Refuse a field that neither a record nor a schema has had, since all rows would go astray."""
         folder = self._folder
-        for level in self._layout.levels if any(each.value for each in self._records) else ():
+        for level in self._layout.levels if any(values_of(self._records)) else ():
             is_expected = level.field in folder.path_fields or level.field in self._layout.declared
             paths = map(folder.column_path, level.paths)
             if level.needs_field and not is_expected and folder.names.keys().isdisjoint(paths):
@@ -197,9 +234,16 @@ class _Flush:
                 time_format = format_of(layout.time_formats, name)
                 conversion = Conversion("declared", time_format, truncates_times=True, counts_months=True)
                 columns[self._folder.column_path((name,))[0]] = Column(
-                    column_type, conversion.to(column_type)
+                    column_type, conversion.to(column_type), time_format
                 )
         return columns
+
+    def _surely_fits(self, name: str, declared: Column) -> bool:
+        """Return whether a declared column needs no check. Only the values for Parquet have shapes."""
+        if self._layout.file_format != "parquet" or declared.reads_other_times:
+            return False
+        shapes = (rows.members[name] for rows in self._shapes.values() if name in rows.members)
+        return all(each.surely_fits(declared.column_type) for each in shapes)
 
     def _choose_types(self, declared: Mapping[str, Column]) -> dict[str, Converter]:
         """Note each column's type in the folder. Return the checks for those whose values may not fit."""
@@ -247,9 +291,17 @@ class _Flush:
         if self._layout.file_format != "parquet":
             return text
         record, stored = self._records[index], self._before.types.get(name, NULL)
-        value, field = self._rows.fields(record)[name], self._rows.renaming(record).field_of(name)
+        value, field = self._rows.fields([record])[0][name], self._rows.renaming(record).field_of(name)
         time_format = format_of(self._layout.time_formats, name)
         return f"{text}. {self._choice.advice(name, field, stored, value, time_format)}"
+
+
+def _check_depths(values: Sequence[bytes | None], rows: Sequence[dict[str, Any]]) -> None:
+    """Check the rows whose JSON has enough brackets to be too deep."""
+    if max(map(len, filter(None, values)), default=0) > _MAX_DEPTH:
+        for value, row in zip(values, rows, strict=True):
+            if value and value.count(b"[") + value.count(b"{") > _MAX_DEPTH:
+                _check_depth(row)
 
 
 def _check_depth(row: dict[str, Any]) -> None:

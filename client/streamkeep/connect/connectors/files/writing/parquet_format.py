@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
 from types import NoneType
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from streamkeep.connect import Record
@@ -22,6 +24,8 @@ the records' bytes, because nulls take memory too.
 """
 _UNCONVERTED = {"text": str, "integer": int, "boolean": bool}
 """The Python type whose values Arrow takes as they are, for each kind of column that has one."""
+_CAST_FROM_TEXT = ("double", "decimal", "date", "local_timestamp", "timestamp")
+"""The kinds for which Arrow either reads a valid text as the column's converter does, or fails."""
 
 
 def parquet_file(
@@ -31,21 +35,17 @@ def parquet_file(
     types = {name: _as_stored(each.column_type) for name, each in columns.items()} | rows.metadata
     schema = pa.schema({name: arrow_type(column_type) for name, column_type in types.items()})
 
-    def batches() -> Iterator[pa.RecordBatch]:
-        for _, chunk in chunks_of(records):
-            values = {
-                name: _converted(it, columns[name]) for name, it in rows.columns(chunk, columns).items()
-            }
-            values |= rows.metadata_columns(chunk)
-            yield pa.record_batch(
-                [arrow_array(values[name], it) for name, it in types.items()], schema=schema
-            )
+    def batch(chunk: Sequence[Record]) -> pa.RecordBatch:
+        arrays = [_array(it, columns[name]) for name, it in rows.columns(chunk, columns).items()]
+        arrays += map(arrow_array, rows.metadata_columns(chunk).values(), rows.metadata.values())
+        return pa.record_batch(arrays, schema=schema)
 
-    remaining, batches_per_group = batches(), max(1, _ROW_GROUP_CELLS // (len(types) * CHUNK_ROWS))
+    group_rows = CHUNK_ROWS * max(1, _ROW_GROUP_CELLS // (len(types) * CHUNK_ROWS))
     output = pa.BufferOutputStream()
     with pq.ParquetWriter(output, schema, compression=compression, write_page_checksum=True) as writer:
-        while group := list(islice(remaining, batches_per_group)):
-            writer.write_table(pa.Table.from_batches(group))
+        for start in range(0, len(records), group_rows):
+            batches = [batch(chunk) for _, chunk in chunks_of(records[start : start + group_rows])]
+            writer.write_table(pa.Table.from_batches(batches))
     return bytes(output.getvalue())
 
 
@@ -80,8 +80,25 @@ def _as_stored(column_type: ColumnType) -> ColumnType:
     return column_type._replace(children=tuple(map(_as_stored, column_type.children)))
 
 
-def _converted(values: list[Any], column: Column) -> list[Any]:
-    if set(map(type, values)) <= {_UNCONVERTED.get(column.column_type.kind), NoneType}:
-        return values
+def _array(values: list[Any], column: Column) -> pa.Array:
+    """Convert a column's values, which must fit it. Arrow does that wherever it gets the same result."""
+    column_type = _as_stored(column.column_type)
+    types = set(map(type, values)) - {NoneType}
+    if types <= {_UNCONVERTED.get(column_type.kind)}:
+        return arrow_array(values, column_type)
+    is_castable = column_type.kind in _CAST_FROM_TEXT and not column.reads_other_times
+    if is_castable and types <= {str, int, Decimal}:
+        strings = values if types == {str} else [None if each is None else str(each) for each in values]
+        texts = pa.array(strings, pa.string())
+        if not column_type.size or _are_within(texts, *column_type.size):
+            with suppress(pa.ArrowInvalid):  # The converter knows more forms, and cuts nanoseconds.
+                return texts.cast(arrow_type(column_type))
     convert = column.convert
-    return [None if value is None else convert(value) for value in values]
+    return arrow_array([None if each is None else convert(each) for each in values], column_type)
+
+
+def _are_within(numbers: pa.Array, precision: int, scale: int) -> bool:
+    """Return whether no number is written with more digits than a decimal has, so that none can overflow."""
+    whole = rf"\d{{1,{precision - scale}}}" if precision > scale else "0"
+    fraction = rf"(\.\d{{1,{scale}}})?" if scale else ""
+    return bool(pc.all(pc.match_substring_regex(numbers, f"^-?{whole}{fraction}$")).as_py())

@@ -43,7 +43,12 @@ class Renaming:
         """Return the records' own name for a column, which is the one that transforms see."""
         return next((name for name, step in self._steps.items() if step.column == column), column)
 
-    def __call__(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def __call__(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        if not self._steps and self._types.keys() >= set().union(*rows):
+            return rows
+        return list(map(self._renamed, rows))
+
+    def _renamed(self, fields: dict[str, Any]) -> dict[str, Any]:
         if not fields.keys() <= self._types.keys():
             has_history = self._changes.nested_aliases is not None
             new = {name: type_of(it) if has_history else ANY for name, it in fields.items()}

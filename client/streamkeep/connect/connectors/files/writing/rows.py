@@ -7,22 +7,34 @@ in chunks for each step.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from itertools import compress, count, groupby, repeat
+from typing import Any
 
 from streamkeep.connect import Record
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.table_renames import follow_table, table_of
-from streamkeep.connect.records import DecodedRecord, JsonKey
+from streamkeep.connect.records import (
+    ColumnarRecords,
+    DecodedRecord,
+    JsonKey,
+    keys_of,
+    offsets_of,
+    partitions_of,
+    runs_of,
+    timestamps_of,
+    total_length,
+    values_of,
+)
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import TEXT, TYPES_HEADER, ColumnType, published_types
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 from streamkeep.datatypes.times import iso_text, time_of_ms
-from streamkeep.datatypes.values import decode, decode_object
-
-T = TypeVar("T")
+from streamkeep.datatypes.values import decode, decode_objects
+from streamkeep_common.limits import MIB
 
 CHUNK_ROWS = 1_000
+_CHUNK_BYTES = 2 * MIB
 RECORD_TYPE = "_record_type"
 METADATA = {
     "_key": TEXT,
@@ -44,75 +56,110 @@ class Rows:
         self._takes_tombstones = metadata
         self._renamings: dict[object, Renaming] = {}
 
-    def fields(self, record: Record) -> dict[str, Any]:
-        """Return the record's own fields. Raises ValueError."""
-        if record.value is None:
-            if self._takes_tombstones:
-                return {}
+    def fields(self, records: Sequence[Record]) -> list[dict[str, Any]]:
+        """Return the own fields of each record.
+
+        Raises ValueError if one is invalid. The message is about the record only if there is no other.
+        """
+        values = values_of(records)
+        if None in values and not self._takes_tombstones:
             raise ValueError(
                 "a tombstone has no value to write; set metadata = true to write it as a row with its key"
             )
         try:
-            fields = decode_object(record.value)
+            rows = decode_objects([b"{}" if each is None else each for each in values])
         except ValueError:
-            raise ValueError(f"the value is not a JSON object{registry_hint(record.value)}") from None
-        if self._takes_tombstones and not METADATA.keys().isdisjoint(fields):
-            taken = min(METADATA.keys() & fields.keys())
-            raise ValueError(f"the field {taken!r} is a metadata column; rename it or set metadata = false")
-        return fields if self._folder is None else self.renaming(record)(fields)
+            raise ValueError(f"the value is not a JSON object{registry_hint(values[0])}") from None
+        if self._takes_tombstones and (taken := METADATA.keys() & set().union(*rows)):
+            raise ValueError(
+                f"the field {min(taken)!r} is a metadata column; rename it or set metadata = false"
+            )
+        for run in () if self._folder is None else self.runs(records):
+            # A tombstone says nothing about the fields, so it must not change the folder's names.
+            if (first := next(compress(count(run.start), values[run]), None)) is not None:
+                rows[run] = self.renaming(records[first])(rows[run])
+        return rows
+
+    def runs(self, records: Sequence[Record]) -> Iterator[slice]:
+        """Yield the place of each run of records whose fields are renamed alike."""
+        if self._folder is None:
+            return iter([slice(0, len(records))])
+        if not isinstance(records, ColumnarRecords):
+            return runs_of(map(_origin_of, records))
+        # These records are not decoded, so only their headers count, and those mostly repeat.
+        types: list[bytes | None] = []
+        for headers, alike in groupby(records.headers):
+            types += [dict(headers).get(TYPES_HEADER)] * len(list(alike))
+        return runs_of(types)
 
     def renaming(self, record: Record) -> Renaming:
         """Return the same object for all records that have the same published types and earlier names."""
         assert self._folder is not None
-        changes, header = changes_of(record), record.headers and dict(record.headers).get(TYPES_HEADER)
-        key = (header or None, changes.record_type, changes.wrapper, changes.is_final, *changes.aliases)
+        key = _origin_of(record)
         if key not in self._renamings:
             published = published_types(record.headers)
             if published and (table := table_of(record)):
                 follow_table(self._folder, table, published.members, self._declared)
-            self._renamings[key] = Renaming(self._folder, published, changes)
+            self._renamings[key] = Renaming(self._folder, published, changes_of(record))
         return self._renamings[key]
 
-    def row(self, record: Record) -> dict[str, Any]:
-        """Return a record's fields and metadata as JSON values."""
-        return self.with_metadata(record, self.fields(record))
+    def rows(self, records: Sequence[Record]) -> Iterator[dict[str, Any]]:
+        """Yield each record's fields and metadata as JSON values."""
+        for _, chunk in chunks_of(records):
+            yield from self.with_metadata(chunk, self.fields(chunk))
 
-    def with_metadata(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        added = {name: _METADATA_OF[name](record) for name in self.metadata}
+    def with_metadata(self, records: Sequence[Record], rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return copies of the records' rows that also have the metadata columns."""
+        rows = list(map(dict.copy, rows))
+        added = self.metadata_columns(records)
         if "_timestamp" in added:
-            added["_timestamp"] = iso_text(time_of_ms(record.timestamp_ms), "milliseconds")
-        return fields | added
+            added["_timestamp"] = [iso_text(time_of_ms(it), "milliseconds") for it in timestamps_of(records)]
+        for name, values in added.items():
+            for row, value in zip(rows, values, strict=True):
+                row[name] = value
+        return rows
 
     def columns(self, records: Sequence[Record], names: Iterable[str]) -> dict[str, list[Any]]:
         """Return the values of each of these fields, as JSON values."""
-        rows = list(map(self.fields, records))
-        return {name: [row.get(name) for row in rows] for name in names}
+        rows = self.fields(records)
+        return {name: list(map(dict.get, rows, repeat(name))) for name in names}
 
     def metadata_columns(self, records: Sequence[Record]) -> dict[str, list[Any]]:
         """Return the values of each metadata column, with times in microseconds."""
-        return {name: list(map(_METADATA_OF[name], records)) for name in self.metadata}
+        return {name: list(_METADATA_OF[name](records)) for name in self.metadata}
 
 
-def chunks_of(items: Sequence[T]) -> Iterator[tuple[int, Sequence[T]]]:
-    """Yield each chunk with the index of its first item."""
-    return ((start, items[start : start + CHUNK_ROWS]) for start in range(0, len(items), CHUNK_ROWS))
+def chunks_of(records: Sequence[Record]) -> Iterator[tuple[int, Sequence[Record]]]:
+    """Yield each chunk with the index of its first record. Chunks of large records are shorter."""
+    start = 0
+    while chunk := records[start : start + CHUNK_ROWS]:
+        while len(chunk) > 1 and total_length(values_of(chunk)) > _CHUNK_BYTES:
+            chunk = chunk[: len(chunk) // 2]
+        yield start, chunk
+        start += len(chunk)
 
 
 def changes_of(record: Record) -> FieldChanges:
     return record.value_changes if isinstance(record, DecodedRecord) else NO_CHANGES
 
 
-def _key_text(record: Record) -> str | None:
-    if isinstance(record.key, JsonKey) and record.key.startswith(b'"'):
-        return str(decode(record.key))
-    return None if record.key is None else record.key.decode(errors="backslashreplace")
+def _origin_of(record: Record) -> object:
+    """Return all that decides how a record's fields are renamed."""
+    changes, header = changes_of(record), record.headers and dict(record.headers).get(TYPES_HEADER)
+    return header or None, changes.record_type, changes.wrapper, changes.is_final, *changes.aliases
 
 
-_METADATA_OF: Mapping[str, Callable[[Record], Any]] = {
-    "_key": _key_text,
-    "_partition": lambda record: record.partition,
-    "_offset": lambda record: record.offset,
-    "_timestamp": lambda record: (record.timestamp_ms or 0) * 1_000,
-    "_deleted": lambda record: record.value is None,
-    RECORD_TYPE: lambda record: changes_of(record).record_type or None,
+def _key_text(key: bytes | None) -> str | None:
+    if isinstance(key, JsonKey) and key.startswith(b'"'):
+        return str(decode(key))
+    return None if key is None else key.decode("utf-8", "backslashreplace")
+
+
+_METADATA_OF: Mapping[str, Callable[[Sequence[Record]], Sequence[Any]]] = {
+    "_key": lambda records: list(map(_key_text, keys_of(records))),
+    "_partition": partitions_of,
+    "_offset": offsets_of,
+    "_timestamp": lambda records: [each * 1_000 for each in timestamps_of(records)],
+    "_deleted": lambda records: [each is None for each in values_of(records)],
+    RECORD_TYPE: lambda records: [changes_of(each).record_type or None for each in records],
 }

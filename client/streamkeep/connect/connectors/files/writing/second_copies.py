@@ -11,6 +11,7 @@ from typing import NamedTuple
 from streamkeep.connect import Partition, Record, Refused
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.table_renames import table_of
+from streamkeep.connect.records import headers_of, runs_of
 
 _CHANGES = (b"u", b"d")
 
@@ -59,11 +60,9 @@ def refusal(copy: SecondCopy, partition: Partition, location: str, *, has_keys: 
 
 def _runs_of_tables(records: Sequence[Record]) -> Iterator[tuple[int, str, dict[str, bytes | None]]]:
     """Yield the position, table and headers of each run of a table's records that have equal headers."""
-    previous = None
-    for position, record in enumerate(records):
-        if record.headers and record.headers != previous and (table := table_of(record)):
-            yield position, table, dict(record.headers)
-        previous = record.headers
+    for run in runs_of(headers_of(records)):
+        if table := table_of(record := records[run.start]):
+            yield run.start, table, dict(record.headers)
 
 
 def _text(header: bytes | None) -> str:
