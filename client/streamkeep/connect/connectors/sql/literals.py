@@ -13,7 +13,7 @@ from functools import partial
 import msgspec
 
 from streamkeep.connect.connectors.sql.rows import NULL, Converter, text_of
-from streamkeep.datatypes.ticks import interval_of
+from streamkeep.datatypes.ticks import USUAL_TIMES, interval_of
 from streamkeep.datatypes.times import read_date, read_instant, read_time, read_time_of_day
 
 TIME_OUTPUTS = ("date_out", "timestamp_out", "timestamptz_out")
@@ -31,6 +31,25 @@ cannot hold them.
 _END_OF_DAY = re.compile(r"24:00(:00(\.0+)?)?|23:59:60(\.0+)?")
 _BOUND = r'(?:"[^"]*+"|[^",()\[\]])*+'
 _RANGE = re.compile(rf"([\[(])({_BOUND}),({_BOUND})([\])])")
+_NUMBER = r"-?\d+(?:\.\d+)?"
+_PLAIN_VALUES = {
+    **dict.fromkeys(("int2out", "int4out", "int8out"), r"-?\d{1,18}"),
+    **dict.fromkeys(("numeric_out", "float4out", "float8out"), f'{_NUMBER}|"{_NUMBER}"'),
+    **dict.fromkeys(("textout", "varcharout"), r'"[^"\\\0-\x1f]*+"'),
+    "boolout": "true|false",
+    "uuid_out": '"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"',
+    "date_out": f'"{USUAL_TIMES["date"]}"',
+    "timestamp_out": f'"{USUAL_TIMES["local_timestamp"]}"',
+    "timestamptz_out": f'"{USUAL_TIMES["timestamp"]}"',
+}
+"""By output function, the JSON values that are literals already, and that pass the checks of `misfits.py`."""
+
+
+def plain_lines(output: str, time_format: str | None) -> re.Pattern[bytes] | None:
+    """Return a column's `plain_lines`. Under a time format, ISO 8601 may mean something else."""
+    if output not in _PLAIN_VALUES or (time_format and output in TIME_OUTPUTS):
+        return None
+    return re.compile(rf"(?:(?:{_PLAIN_VALUES[output]})\n)++".encode())
 
 
 def time_literal(output: str, time_format: str | None, value: bytes) -> str:

@@ -20,6 +20,7 @@ from streamkeep.connect.connectors.sql.literals import (
     TIME_OUTPUTS,
     array_literal,
     interval_literal,
+    plain_lines,
     ranges_literal,
     time_literal,
     time_of_day_literal,
@@ -202,6 +203,7 @@ class PostgresDialect(Dialect):
                 holds=_HOLDS.get(outputs[0]),
                 has_default=has_default,
                 made_for=(note.removeprefix(_OWN_COLUMN), kind) if note.startswith(_OWN_COLUMN) else (),
+                plain_lines=plain_lines(outputs[0], format_of(self._time_formats, column)),
             )
             for column, outputs, delimiters, required, generated, modifier, has_default, kind, note in found
         }

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
 
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.sql.settings import Settings
-from streamkeep.connect.records import JsonKey
+from streamkeep.connect.records import JsonKey, runs_of
 from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.declarations import published_types
 from streamkeep.datatypes.inference import is_typed_text
@@ -47,6 +50,8 @@ class Column(NamedTuple):
     """Whether the database has a value of its own for a new row that lacks the column."""
     made_for: tuple[str, ...] = ()
     """If the sink has created the column for a published type: that SQL type, and then its present one."""
+    plain_lines: re.Pattern[bytes] | None = None
+    """Matches lines of JSON values that the database reads rightly as they are, apart from their quotes."""
 
 
 @dataclass(frozen=True)
@@ -146,25 +151,19 @@ def key_fields(
 
 
 def plan_runs(table: Table, entries: Iterable[Entry], settings: Settings) -> list[Run]:
-    runs: list[Run] = []
-    for position, key, fields in entries:
-        if fields is None and not table.key:
-            continue
-        try:
-            row = _row(table, key, fields or {}, settings)
-        except ValueError as error:
-            hint = binary_key_hint([key]) if fields is None else ""
-            if is_quoted(key, table, settings) and table.key[0] not in (fields or ()):
-                hint = '; the record\'s key is in quotes, which key_format = "json" removes'
-            raise Rejected(
-                f"the record does not fit the table {table.name}: {error}{hint}", position
-            ) from error
-        other_key = _other_key(table, key, settings) if fields is None and key else None
-        shape = (fields is None, tuple(row))
-        if not runs or runs[-1][:2] != shape or other_key or runs[-1].other_key:
-            runs.append(Run(*shape, [], other_key))
-        runs[-1].rows.append(tuple(row.values()))
-    return runs
+    """Return the entries' rows. Raises Rejected for the first entry that does not fit the table."""
+    written = [each for each in entries if each.fields is not None or table.key]
+    try:
+        return _runs(table, written, settings)
+    except ValueError as error:
+        if half := len(written) // 2:
+            plan_runs(table, written[:half], settings)
+            plan_runs(table, written[half:], settings)
+        ((position, key, fields),) = written  # An entry fails by itself, so one of the halves has raised.
+        hint = binary_key_hint([key]) if fields is None else ""
+        if is_quoted(key, table, settings) and table.key[0] not in (fields or ()):
+            hint = '; the record\'s key is in quotes, which key_format = "json" removes'
+        raise Rejected(f"the record does not fit the table {table.name}: {error}{hint}", position) from error
 
 
 def untouched_columns(table: Table, runs: Iterable[Run]) -> set[str]:
@@ -243,29 +242,79 @@ def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | 
 
 
 def split_fields(document: bytes) -> Fields:
-    return {name: bytes(value) for name, value in _decode_object(document).items()}
+    # Concatenation copies a Raw in a fraction of the time that `bytes` takes.
+    return {name: b"" + value for name, value in _decode_object(document).items()}
 
 
-def _row(table: Table, key: bytes | None, fields: Fields, settings: Settings) -> dict[str, object]:
-    if not fields.keys() <= table.columns.keys():
-        fields = _by_column(table, fields, settings)
-    if not all(name in fields for name in table.key):
-        is_json = table.columns[table.key[0]].kind == "json"
-        fields = key_fields(key, table.key, settings, is_json=is_json) | fields
-    if missing := [name for name in table.key if fields.get(name, NULL) == NULL]:
-        _check_null_key(table, fields, missing)
-    row = {}
-    for name, value in fields.items():
+def _runs(table: Table, entries: Sequence[Entry], settings: Settings) -> list[Run]:
+    """Raises ValueError, whose message is about an entry only if there is no other."""
+    runs: list[Run] = []
+    for is_delete, group in groupby(entries, lambda entry: entry.fields is None):
+        alike = list(group)
+        others = (
+            [_other_key(table, it.key, settings) if it.key else None for it in alike] if is_delete else []
+        )
+        rows = _under_column_names(table, alike, settings)
+        for run in runs_of(map(tuple, rows)):
+            columns = _converted_columns(table, rows[run])
+            converted = list(zip(*columns.values(), strict=True))
+            _add_rows(runs, Run(is_delete, tuple(columns), converted), others[run])
+    return runs
+
+
+def _add_rows(runs: list[Run], new: Run, other_keys: Sequence[tuple[object] | None]) -> None:
+    """Continue the last run if it has the same columns. A delete that has another key stands alone."""
+    if any(other_keys):
+        parts = [new._replace(rows=[row], other_key=it) for row, it in zip(new.rows, other_keys, strict=True)]
+    else:
+        parts = [new]
+    for part in parts:
+        if runs and runs[-1][:2] == part[:2] and not (part.other_key or runs[-1].other_key):
+            runs[-1].rows.extend(part.rows)
+        else:
+            runs.append(part)
+
+
+def _under_column_names(table: Table, entries: Sequence[Entry], settings: Settings) -> list[Fields]:
+    """Return the entries' fields, with the key columns from the record key for those that lack some."""
+    rows = [each.fields or {} for each in entries]
+    if not table.columns.keys() >= set().union(*rows):
+        rows = [_by_column(table, each, settings) for each in rows]
+    is_json = bool(table.key) and table.columns[table.key[0]].kind == "json"
+    for index in {index for name in table.key for index, row in enumerate(rows) if name not in row}:
+        rows[index] = key_fields(entries[index].key, table.key, settings, is_json=is_json) | rows[index]
+    return rows
+
+
+def _converted_columns(table: Table, rows: Sequence[Fields]) -> dict[str, list[object]]:
+    """Convert rows that have the same columns, and leave out the generated ones."""
+    columns = {name: list(map(itemgetter(name), rows)) for name in rows[0]}
+    if missing := [name for name in table.key if NULL in columns.get(name, [NULL])]:
+        _check_null_key(table, rows[0], missing)
+    converted = {}
+    for name, values in columns.items():
         try:
             if not (column := table.columns[name]).is_generated:
-                row[name] = None if value == NULL else column.convert(value)
+                converted[name] = _converted(column, values)
         except TimeError as error:
             raise ValueError(f"column {name!r}: the value {error}") from error
         except _BAD_VALUE as error:
             raise ValueError(f"column {name!r}: {error}") from error
-    if not row:
+    if not converted:
         raise ValueError("none of the record's fields matches a column")
-    return row
+    return converted
+
+
+def _converted(column: Column, values: list[bytes]) -> list[object]:
+    if NULL in values:
+        others = iter(_converted(column, [each for each in values if each != NULL]))
+        return [None if each == NULL else next(others) for each in values]
+    if column.plain_lines and column.plain_lines.fullmatch(lines := b"\n".join([*values, b""])):
+        with suppress(UnicodeDecodeError):  # The converter says what is wrong.
+            # A record key is not checked to be JSON, so it may have several lines.
+            if len(texts := lines[:-1].replace(b'"', b"").decode().split("\n")) == len(values):
+                return [*texts]
+    return list(map(column.convert, values))
 
 
 def _check_null_key(table: Table, fields: Fields, missing: Sequence[str]) -> None:

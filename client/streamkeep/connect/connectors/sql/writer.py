@@ -398,10 +398,11 @@ class Writer:
 
     def _warn_of_rounding(self, table: Table, entries: Sequence[Entry]) -> None:
         """Warn, once for each column, of values that have more digits than the column keeps."""
-        for field in {field for entry in entries for field in entry.fields or ()}:
+        rows = [each.fields for each in entries if each.fields]
+        for field in set[str]().union(*rows):
             name = table.column_of(field)
             if name and (rounds := table.columns[name].rounds) and (table.name, name) not in self._rounded:
-                values = {entry.fields.get(field, NULL) for entry in entries if entry.fields}
+                values = {each.get(field, NULL) for each in rows}
                 if any(map(rounds, values)):
                     self._rounded.add((table.name, name))
                     log.warning(
