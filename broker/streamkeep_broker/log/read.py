@@ -103,7 +103,7 @@ class _Bound(NamedTuple):
     position: int
     end_offset: int
     next_offset: int | None
-    """The segment's end offset if the read is known to reach the end of the segment, and otherwise None."""
+    """The offset at `position` if whole batches are known to end there, and otherwise None."""
 
 
 class LogReader:
@@ -300,8 +300,8 @@ def _before_cut_batch(segment: Segment, position: int, bound: _Bound, cursor: Re
     last = index.offsets.floor_within(bound.position, bound.end_offset).position
     data = segment.file.read_cached(last, FRAME_HEADER_BYTES) if last > position else None
     with suppress(CorruptBatchError):  # The read reports it.
-        if data and last + unpack_header(data).frame_bytes > bound.position:
-            return bound._replace(position=last)
+        if data and last + (header := unpack_header(data)).frame_bytes > bound.position:
+            return _Bound(last, bound.end_offset, header.base_offset)
     return bound
 
 
