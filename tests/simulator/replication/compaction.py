@@ -7,8 +7,9 @@ compacted topics as well. The promises here are about the records within it.
 from __future__ import annotations
 
 import hashlib
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
@@ -39,6 +40,8 @@ class StoredFrame:
 
     header: FrameHeader
     data: bytes
+    padded: int = 0
+    """How many of its first offsets stand for no original frame."""
 
     @cached_property
     def records(self) -> dict[int, Record]:
@@ -67,6 +70,23 @@ class Originals:
         self._now_s = now_s
         self._frames: dict[tuple[int, int], StoredFrame] = {}
         self._written_s: dict[Frame, float] = {}
+        self._paddings: dict[tuple[int, int], set[int]] = defaultdict(set)
+        """The ends of the paddings that were seen, by their leader epoch and base offset."""
+
+    def without_padding(self, stored: StoredFrame, log_start: int) -> StoredFrame:
+        """A repair writes an empty frame in place of deleted records, which counts as no frame.
+
+        Compaction may merge it with the next frame, and followers copy that before they know the log start.
+        """
+        header = stored.header
+        key = header.leader_epoch, header.base_offset
+        if not header.leader_flags & COMPACTED:
+            return stored
+        if header.next_offset <= log_start and not (header.record_count or header.append_time_ms):
+            self._paddings[key].add(header.next_offset)
+        limit = min(stored.records, default=header.next_offset)
+        end = max((each for each in self._paddings[key] if each <= limit), default=header.base_offset)
+        return replace(stored, padded=end - header.base_offset)
 
     def behind(self, stored: StoredFrame) -> list[StoredFrame]:
         """The frames that a compacted frame was made of. Any other is remembered, and stands for itself."""
@@ -75,7 +95,7 @@ class Originals:
             self._frames.setdefault((header.leader_epoch, header.base_offset), stored)
             self._written_s.setdefault(stored.frame, self._now_s())
             return [stored]
-        found, offset = [], header.base_offset
+        found, offset = [], header.base_offset + stored.padded
         while offset != header.next_offset:
             require((header.leader_epoch, offset) in self._frames, UNCHANGED, f"nobody wrote {header}")
             found.append(self._frames[header.leader_epoch, offset])

@@ -56,8 +56,9 @@ class LogFiles:
             except CorruptBatchError:
                 self.is_broken = True
                 break
-            # A repair writes these in place of deleted records, so the log counts as beginning after them.
-            is_padding = not (header.record_count or header.append_time_ms)
-            if not is_padding or header.next_offset > self.log.log_start_offset:
-                frames.append(StoredFrame(header, frame))
+            stored = StoredFrame(header, frame)
+            if self._originals is not None and header.base_offset <= self.log.log_start_offset:
+                stored = self._originals.without_padding(stored, self.log.log_start_offset)
+            if stored.padded < header.next_offset - header.base_offset:
+                frames.append(stored)
             position += len(frame)
