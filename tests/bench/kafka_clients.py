@@ -76,15 +76,21 @@ class WarmJava:
         return last
 
 
+def build_rdkafka_load(folder: Path) -> Path:
+    """Compile the C driver against the library in confluent-kafka's wheel, and return the program."""
+    program = folder / "rdkafka_load"
+    (library,) = Path(confluent_kafka.__file__).parents[1].glob("confluent_kafka.libs/librdkafka*")
+    linking = library, f"-Wl,-rpath,{library.parent}", "-pthread"
+    subprocess.run(["cc", "-O2", "-o", program, DRIVERS / "rdkafka_load.c", *linking], check=True)
+    return program
+
+
 class Librdkafka:
     """The library in confluent-kafka's wheel, driven from C."""
 
     def __init__(self, values: Path) -> None:
         self._values = values
-        self._program = values.with_name("rdkafka_load")
-        (library,) = Path(confluent_kafka.__file__).parents[1].glob("confluent_kafka.libs/librdkafka*")
-        linking = library, f"-Wl,-rpath,{library.parent}"
-        subprocess.run(["cc", "-O2", "-o", self._program, DRIVERS / "rdkafka_load.c", *linking], check=True)
+        self._program = build_rdkafka_load(values.parent)
 
     def produce(self, bootstrap: str, topic: str, records: int, codec: str) -> float:
         return self._run("produce", bootstrap, topic, records, f"compression.type={codec}")

@@ -1,9 +1,9 @@
 """`make bench ONLY=neighbours`: the latency of a lone write beside bulk work.
 
 A probe sends a record of 100 bytes every 5 ms, without waiting for the previous one. Its neighbour is a warm
-Java producer at full speed, or an SDK consumer that reads what librdkafka wrote. The control probes an idle
-cluster beside the same neighbour, so it shares only the cores and the disk. This version and the last release
-take turns, and each figure is that of its median round.
+producer at full speed (the SDK's, Java's or librdkafka's), or an SDK consumer that reads what librdkafka
+wrote. The control probes an idle cluster beside the same neighbour, so it shares only the cores and the disk.
+This version and the last release take turns, and each figure is that of its median round.
 """
 
 import argparse
@@ -19,7 +19,15 @@ from itertools import count, groupby
 from typing import NamedTuple
 
 from streamkeep import Admin, Producer
-from tests.bench.kafka_clients import DRIVERS, PARTITIONS, RECORD_BYTES, TIMEOUT_S, Librdkafka, events
+from tests.bench.kafka_clients import (
+    DRIVERS,
+    PARTITIONS,
+    RECORD_BYTES,
+    TIMEOUT_S,
+    Librdkafka,
+    build_rdkafka_load,
+    events,
+)
 from tests.bench.kafka_protocol import WORK, p99, versions
 from tests.bench.peers.release import RELEASE
 from tests.bench.peers.streamkeep import Streamkeep
@@ -28,7 +36,7 @@ from tests.support.kafka.java import KAFKA
 HISTORY = 1_200_000
 INTERVAL_S = 0.005
 SETTLE_S = 0.3
-WARM_UP_S = {"java": 6.0, "history": 0.5}
+WARM_UP_S = {"java": 6.0, "history": 0.5, "sdk": 0.5, "librdkafka": 0.5}
 
 _topic_numbers = count()
 
@@ -43,7 +51,9 @@ ROWS = {
     "java-1": Row("java", 1, "os"),  # With fsync, the shared disk would decide, as it does for the control.
     "history-1": Row("history", 1, "fsync"),
     "history-3": Row("history", 3, "fsync"),
+    "sdk-3": Row("sdk", 3, "fsync"),
     "java-3": Row("java", 3, "fsync"),
+    "librdkafka-3": Row("librdkafka", 3, "fsync"),
 }
 
 
@@ -54,16 +64,23 @@ class Round(NamedTuple):
     """The neighbour's records a second."""
 
 
+def command_of(kind, value_bytes):
+    """Return the command that starts a neighbour."""
+    if kind == "java":
+        KAFKA.fetch()
+        source = str(DRIVERS / "BulkProducer.java")
+        return KAFKA.command(source, str(value_bytes), jvm=("-Xmx256m", "-Xms256m"), log_level="error")
+    if kind == "librdkafka":
+        WORK.mkdir(exist_ok=True)
+        return [build_rdkafka_load(WORK), "neighbour", str(value_bytes)]
+    work = ("read", PARTITIONS, HISTORY) if kind == "history" else ("write", value_bytes)
+    return [sys.executable, DRIVERS / "sdk_neighbour.py", *map(str, work)]
+
+
 class Neighbour:
     """A process that takes the lines `BOOTSTRAP TOPIC`, `count` and `stop`, and answers with its records."""
 
-    def __init__(self, stack, kind):
-        if kind == "java":
-            KAFKA.fetch()
-            source = str(DRIVERS / "BulkProducer.java")
-            command = KAFKA.command(source, jvm=("-Xmx256m", "-Xms256m"), log_level="error")
-        else:
-            command = [sys.executable, DRIVERS / "history_reader.py", str(PARTITIONS), str(HISTORY)]
+    def __init__(self, stack, command):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self._process = stack.enter_context(subprocess.Popen(command, text=True, **pipes))
         stack.callback(self._process.kill)
@@ -117,7 +134,8 @@ class System:
                 yield
             return
         topic = await self._create("bulk", PARTITIONS, row)
-        async with neighbour.running(self.servers.kafka_bootstrap, topic):
+        bootstrap = self.servers.bootstrap if row.neighbour == "sdk" else self.servers.kafka_bootstrap
+        async with neighbour.running(bootstrap, topic):
             yield
         await self._admin.delete_topic(topic)
         await settle()
@@ -195,7 +213,7 @@ def cell(values, digits):
 async def run(paths, options):
     with ExitStack() as processes:
         kinds = {ROWS[name].neighbour for name in options.rows}
-        neighbours = {kind: Neighbour(processes, kind) for kind in kinds}
+        neighbours = {kind: Neighbour(processes, command_of(kind, options.value_bytes)) for kind in kinds}
         for nodes, names in groupby(options.rows, lambda name: ROWS[name].nodes):
             async with AsyncExitStack() as stack:
                 systems = [System(name, path, nodes) for name, path in paths.items()]
@@ -211,6 +229,9 @@ def main():
     parser.add_argument("--rows", choices=ROWS, nargs="+", default=list(ROWS), help="neighbour and nodes")
     parser.add_argument("--rounds", type=int, default=5, help="(default 5)")
     parser.add_argument("--seconds", type=float, default=1.5, help="of each round (default 1.5)")
+    parser.add_argument(
+        "--value-bytes", type=int, default=RECORD_BYTES, help="of bulk producers (default 100)"
+    )
     parser.add_argument("--peers", choices=("release", "none"), default="release")
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds < INTERVAL_S:

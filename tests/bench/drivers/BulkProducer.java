@@ -5,16 +5,16 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Produces values of 100 bytes at full speed. `Neighbour` in neighbours.py describes its commands. */
+/** Produces values of the given size at full speed. `Neighbour` in neighbours.py describes its commands. */
 public class BulkProducer {
     static volatile boolean running;
     static volatile long acknowledged;
 
-    public static void main(String[] unused) throws Exception {
+    public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
         for (Scanner commands = new Scanner(System.in); commands.hasNext(); ) {
             String bootstrap = commands.next(), topic = commands.next();
-            Thread sender = new Thread(() -> produce(bootstrap, topic));
+            Thread sender = new Thread(() -> produce(bootstrap, topic, Integer.parseInt(arguments[0])));
             running = true;
             sender.start();
             do {
@@ -26,14 +26,14 @@ public class BulkProducer {
         }
     }
 
-    static void produce(String bootstrap, String topic) {
+    static void produce(String bootstrap, String topic, int valueBytes) {
         // The small buffer drains quickly at the end of a round.
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "buffer.memory", 4 << 20);
         Callback count = (metadata, error) -> {
             if (error != null) fail(error);
             acknowledged++;
         };
-        byte[] value = new byte[100];
+        byte[] value = new byte[valueBytes];
         try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
             while (running) producer.send(new ProducerRecord<>(topic, value), count);
         }

@@ -2,7 +2,11 @@
  *
  * usage: rdkafka_load produce|consume|lone BOOTSTRAP TOPIC PARTITIONS RECORDS VALUES_FILE [NAME=VALUE...]
  * It prints records a second, or for `lone` the median time of one acknowledged record in ms.
+ *
+ * usage: rdkafka_load neighbour VALUE_BYTES
+ * It produces until it is told to stop. `Neighbour` in neighbours.py describes its commands.
  */
+#include <pthread.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,6 +23,9 @@ void *rd_kafka_new(int, void *, char *, size_t);
 void *rd_kafka_topic_new(void *, const char *, void *);
 int rd_kafka_produce(void *, int32_t, int, void *, size_t, const void *, size_t, void *);
 int rd_kafka_poll(void *, int);
+int rd_kafka_flush(void *, int);
+void rd_kafka_topic_destroy(void *);
+void rd_kafka_destroy(void *);
 void *rd_kafka_queue_new(void *);
 int rd_kafka_consume_start_queue(void *, int32_t, int64_t, void *);
 ssize_t rd_kafka_consume_batch_queue(void *, int, message **, size_t);
@@ -28,7 +35,9 @@ enum { MAX_VALUES = 10000, AT_ONCE = 1000, ANY_PARTITION = -1, TIMEOUT_MS = 1200
 
 static char text[512], *values[MAX_VALUES];
 static size_t sizes[MAX_VALUES];
-static long value_count, delivered;
+static long value_count;
+static volatile long delivered;
+static volatile int is_running;
 
 static double now_s(void) {
     struct timespec time;
@@ -117,20 +126,60 @@ static void read_values(const char *path) {
     }
 }
 
-int main(int argc, char **argv) {
-    check(argc < 7, "reading the arguments");
-    long partitions = atol(argv[4]), records = atol(argv[5]);
-    int consumes = !strcmp(argv[1], "consume");
-    read_values(argv[6]);
+/* `settings` ends with NULL. */
+static void *open_client(int consumes, const char *bootstrap, char **settings) {
     void *conf = rd_kafka_conf_new();
-    check(rd_kafka_conf_set(conf, "bootstrap.servers", argv[2], text, sizeof text), "a setting");
-    for (int at = 7; at < argc; at++) {
-        char *name = strtok(argv[at], "=");
+    check(rd_kafka_conf_set(conf, "bootstrap.servers", bootstrap, text, sizeof text), "a setting");
+    for (; *settings; settings++) {
+        char *name = strtok(*settings, "=");
         check(rd_kafka_conf_set(conf, name, strtok(NULL, ""), text, sizeof text), "a setting");
     }
     if (!consumes) rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
     void *client = rd_kafka_new(consumes, conf, text, sizeof text);
     check(!client, "creating the client");
+    return client;
+}
+
+typedef struct { char bootstrap[512], topic[512]; } target;
+
+static void *produce_until_stopped(void *argument) {
+    target *to = argument;
+    void *client = open_client(0, to->bootstrap, (char *[]){NULL});
+    void *topic = rd_kafka_topic_new(client, to->topic, NULL);
+    for (long number = 1; is_running; number++) {
+        send_value(client, topic, ANY_PARTITION, number);
+        if (number % AT_ONCE == 0) rd_kafka_poll(client, 0);
+    }
+    check(rd_kafka_flush(client, TIMEOUT_MS), "the flush");
+    rd_kafka_topic_destroy(topic);
+    rd_kafka_destroy(client);
+    return NULL;
+}
+
+static int neighbour(size_t value_bytes) {
+    values[0] = calloc(value_bytes, 1), sizes[0] = value_bytes, value_count = 1;
+    setlinebuf(stdout);
+    char command[8];
+    for (target to; scanf("%511s %511s", to.bootstrap, to.topic) == 2;) {
+        pthread_t sender;
+        is_running = 1;
+        check(pthread_create(&sender, NULL, produce_until_stopped, &to), "starting a thread");
+        do printf("%ld\n", delivered);
+        while (scanf("%7s", command) == 1 && !strcmp(command, "count"));
+        is_running = 0;
+        pthread_join(sender, NULL);
+        printf("%ld\n", delivered);
+    }
+    return 0;
+}
+
+int main(int argc, char **argv) {
+    if (argc == 3 && !strcmp(argv[1], "neighbour")) return neighbour(atol(argv[2]));
+    check(argc < 7, "reading the arguments");
+    long partitions = atol(argv[4]), records = atol(argv[5]);
+    int consumes = !strcmp(argv[1], "consume");
+    read_values(argv[6]);
+    void *client = open_client(consumes, argv[2], argv + 7);
     void *topic = rd_kafka_topic_new(client, argv[3], NULL);
     if (consumes) printf("%f\n", consume(client, topic, partitions, records));
     else printf("%f\n", (strcmp(argv[1], "lone") ? produce : lone)(client, topic, records));
