@@ -37,7 +37,7 @@ bench-instructions: setup ## Instructions per small write, beside the last relea
 bench-lockstep: setup ## The brokers' CPU time per round and per batch, beside the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lockstep $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
-# ROWS is any of java-1, history-1, history-3 and java-3.
+# ROWS is any of java-1, history-1, history-3, sdk-3, java-3 and librdkafka-3.
 bench-neighbours: setup ## A lone write's latency beside bulk work, and the last release's; needs java, mvn and cc (ROWS, ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.neighbours $(if $(ROWS),--rows $(ROWS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 

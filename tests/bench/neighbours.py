@@ -1,9 +1,10 @@
 """`make bench ONLY=neighbours`: the latency of a lone write beside bulk work.
 
-A probe sends a record of 100 bytes every 5 ms, without waiting for the previous one. Its neighbour is a warm
-producer at full speed (the SDK's, Java's or librdkafka's), or an SDK consumer that reads what librdkafka
-wrote. The control probes an idle cluster beside the same neighbour, so it shares only the cores and the disk.
-This version and the last release take turns, and each figure is that of its median round.
+A probe sends a record of 100 bytes every 5 ms, without waiting for the previous one, to each of its
+partitions in turn. Its neighbour is a warm producer at full speed (the SDK's, Java's or librdkafka's), or an
+SDK consumer that reads what librdkafka wrote. The control probes an idle cluster beside the same neighbour,
+so it shares only the cores and the disk. This version and the last release take turns, and each figure is
+that of its median round.
 """
 
 import argparse
@@ -15,7 +16,7 @@ import sys
 import time
 from collections import defaultdict
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
-from itertools import count, groupby
+from itertools import count, cycle, groupby
 from typing import NamedTuple
 
 from streamkeep import Admin, Producer
@@ -36,6 +37,7 @@ from tests.support.kafka.java import KAFKA
 HISTORY = 1_200_000
 INTERVAL_S = 0.005
 SETTLE_S = 0.3
+LEAD_IN_S = 0.5
 WARM_UP_S = {"java": 6.0, "history": 0.5, "sdk": 0.5, "librdkafka": 0.5}
 
 _topic_numbers = count()
@@ -97,7 +99,6 @@ class Neighbour:
         async with asyncio.timeout(TIMEOUT_S):
             while await self.ask("count") == before:
                 await asyncio.sleep(0.02)
-        await asyncio.sleep(SETTLE_S)
         yield
         await self.ask("stop")
 
@@ -116,9 +117,11 @@ class System:
         self._admin = await stack.enter_async_context(Admin(self.servers.bootstrap))
         self._producer = await stack.enter_async_context(Producer(self.servers.bootstrap, linger_ms=0))
 
-    async def prepare(self, row):
-        self._lone = await self._create("lone", 1, row)
-        await self._write_ms()
+    async def prepare(self, row, lone_partitions):
+        self._lone = await self._create("lone", lone_partitions, row)
+        self._partitions = cycle(range(lone_partitions))
+        for _ in range(lone_partitions):
+            await self._write_ms()
         if row.neighbour == "history":
             self._history = await self._create("history", PARTITIONS, row)
             values = WORK / "neighbours-values"
@@ -141,6 +144,11 @@ class System:
         await settle()
 
     async def probe(self, seconds, neighbour=None):
+        """Measure once the neighbour has reached its rate, and the brokers have noticed the probe."""
+        await self._probe(LEAD_IN_S)
+        return await self._probe(seconds, neighbour)
+
+    async def _probe(self, seconds, neighbour=None):
         before = await neighbour.ask("count") if neighbour else 0
         began_s, writes = time.perf_counter(), []
         while time.perf_counter() - began_s < seconds:
@@ -152,7 +160,7 @@ class System:
 
     async def _write_ms(self):
         began_s = time.perf_counter()
-        await (await self._producer.send(self._lone, bytes(RECORD_BYTES), partition=0))
+        await (await self._producer.send(self._lone, bytes(RECORD_BYTES), partition=next(self._partitions)))
         return (time.perf_counter() - began_s) * 1e3
 
     async def _create(self, kind, partitions, row):
@@ -173,7 +181,7 @@ async def measure(row, neighbour, systems, options):
     """Return the rounds of each line. The control is whichever of the two systems is idle."""
     lines, (now, other) = defaultdict(list), systems
     for each in systems:
-        await each.prepare(row)
+        await each.prepare(row, options.lone_partitions)
     lines["no neighbour"].append(await now.probe(options.seconds))
     measured = systems if options.peers == "release" else [now]
     for each in measured:
@@ -232,10 +240,13 @@ def main():
     parser.add_argument(
         "--value-bytes", type=int, default=RECORD_BYTES, help="of bulk producers (default 100)"
     )
+    parser.add_argument("--lone-partitions", type=int, default=1, help="of the probe (default 1)")
     parser.add_argument("--peers", choices=("release", "none"), default="release")
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds < INTERVAL_S:
         parser.error(f"it needs at least one round of {INTERVAL_S} seconds")
+    if min(options.value_bytes, options.lone_partitions) < 1:
+        parser.error("it needs at least one byte and one partition")
     paths = dict(versions(WORK, "all" if options.peers == "release" else "none"))
     if options.peers == "none":
         paths["control"] = paths["now"]

@@ -53,6 +53,7 @@ SIZES = {
         "--rows java-1 history-1 --rounds 1 --seconds 0.1 --peers none",
         {
             "HISTORY": 2_000,
+            "LEAD_IN_S": 0.01,
             "SETTLE_S": 0,
             "WARM_UP_S": {"java": 0.1, "history": 0.1},
             "versions": lambda *_: {"now": ""},  # Compiling the converter would take too long.

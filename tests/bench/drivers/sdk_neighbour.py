@@ -7,6 +7,7 @@ python sdk_neighbour.py write VALUE_BYTES
 import asyncio
 import sys
 from collections import deque
+from contextlib import suppress
 
 from streamkeep import Consumer, Producer
 
@@ -42,11 +43,12 @@ class Neighbour:
     async def write(self, bootstrap, topic, value_bytes):
         values, sent = [bytes(value_bytes)] * AT_ONCE, deque()
         async with Producer(bootstrap) as producer:
-            while True:
-                sent.append(await producer.send_many(topic, values))
-                while sent and sent[0].done():
-                    await sent.popleft()
-                    self._count += AT_ONCE
+            with suppress(asyncio.CancelledError):  # so that the producer delivers what it has buffered
+                while True:
+                    sent.append(await producer.send_many(topic, values))
+                    while sent and sent[0].done():
+                        await sent.popleft()
+                        self._count += AT_ONCE
 
 
 if __name__ == "__main__":
