@@ -127,6 +127,16 @@ async def test_a_changed_type_stops_the_sink_with_advice_that_works(delivery, ta
 
 
 @POSTGRESQL
+async def test_earlier_values_can_keep_their_type_when_a_field_becomes_text(delivery, target):
+    await copy(delivery, "integer", 9, 100)
+    with pytest.raises(Refused, match="RENAME") as stop:
+        await copy(delivery, "text", "open", first=2)
+    target.sql(re.findall("ALTER TABLE .*?;", str(stop.value))[-1])
+    await copy(delivery, "text")
+    assert target.sql("select max(v_2), max(v) from items") == [(100, "open")]
+
+
+@POSTGRESQL
 async def test_values_that_cannot_be_converted_stay_in_a_column_of_their_own(delivery, target):
     await copy(delivery, "integer", 9)
     with pytest.raises(Refused, match="RENAME") as stop:

@@ -16,7 +16,7 @@ def follow(copy, error):
 
 
 def _alter_table(copy, error):
-    if statement := re.search(r"ALTER TABLE [^;]*;", error):
+    if statement := re.findall(r"ALTER TABLE [^;]*;", error)[-1:]:
         try:
             copy.connection.execute(statement[0])
         except psycopg.Error as failure:

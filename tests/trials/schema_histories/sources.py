@@ -39,6 +39,7 @@ class History:
         self._designer = Designer(rng, list(kinds), time_kind)
         self._version = self._designer.first(has_nesting=has_nesting)
         self._fields = {}
+        self._first_names = {}
         self._last_id = 0
         self._remember_names()
         self.time_path = next(path for path in self._version.leaves() if path[-1].is_fixed)
@@ -69,7 +70,12 @@ class History:
         for path in self._version.leaves():
             expected = self._fields.setdefault(path[-1].serial, Expected(path[-1].kind, []))
             expected.kind = path[-1].kind
-            if (names := tuple(each.name for each in path)) not in expected.paths:
+            names = tuple(each.name for each in path)
+            # A member that is added to a renamed record goes into the column with the record's first name.
+            first = self._first_names.setdefault(path[0].serial, names[0])
+            if not expected.paths and first != names[0]:
+                expected.paths.append((first, *names[1:]))
+            if names not in expected.paths:
                 expected.paths.append(names)
 
     def _new_rows(self):

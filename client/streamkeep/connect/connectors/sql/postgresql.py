@@ -265,14 +265,16 @@ class PostgresDialect(Dialect):
     def _advice_for(self, table: Table, column: str, kind: str) -> str:
         target, name = self._qualified(table.name), quote(column)
         value = _converted(name, table.columns[column].made_for[-1], kind)
+        free = next(it for number in count(2) if not table.column_of(it := f"{column[:50]}_{number}"))
+        apart = f"continue in a new column with `ALTER TABLE {target} RENAME {name} TO {quote(free)};`"
         try:
             with self._driver.transaction():
                 self._cursor.execute(f"select {value} from {target} limit {_SAMPLE_ROWS}")
         except (psycopg.DataError, psycopg.errors.CannotCoerce):
-            free = next(it for number in count(2) if not table.column_of(it := f"{column[:50]}_{number}"))
-            statement = f"ALTER TABLE {target} RENAME {name} TO {quote(free)};"
-            return f"its values cannot be converted, so continue in a new column with `{statement}`"
-        return self._change_of_type(table.name, column, kind, value)
+            return f"its values cannot be converted, so {apart}"
+        change = self._change_of_type(table.name, column, kind, value)
+        # Anything converts to text, also the values of a dropped field whose name another one has taken.
+        return f"{change}, or keep the type of its values and {apart}" if kind == "text" else change
 
     def _change_of_type(self, table: str, column: str, kind: str, value: str = "") -> str:
         name = quote(column)
