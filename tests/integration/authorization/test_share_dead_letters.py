@@ -128,6 +128,7 @@ async def test_letters_stop_when_the_setter_loses_a_right(world):
     await world.allow("ann", f"write topic {TOPIC}")
     await alter(world, "ann", NAMED)
     await world.revoke("ann", f"write topic {TOPIC}")
+    await world.sleep(0.1)  # The broker learns of it after the coordinator has answered.
     assert "no write access" in await reject(world, "orders")
     assert await written(world) == 0
     await world.allow("ann", f"write topic {TOPIC}")
