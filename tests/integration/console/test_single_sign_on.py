@@ -87,7 +87,9 @@ def example(site):
 
     def local(text):
         text = text.replace("https://console.example.com", url).replace("127.0.0.1:7100", address)
-        return text.replace("https://login.example.com", site.issuer.url).replace(":443", f"127.0.0.1:{port}")
+        return text.replace("https://login.example.com", site.issuer.url).replace(
+            '":443"', f'"127.0.0.1:{port}"'
+        )
 
     (folder / PROXY_CONFIG.title).write_text(local(PROXY_CONFIG.text))
     (folder / "client.secret").write_text(CLIENT_SECRET)
