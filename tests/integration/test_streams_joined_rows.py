@@ -66,8 +66,8 @@ class Tables:
         join(self, self.table("left"), self.table("right")).to(f"{self.name}-out")
         return self.app
 
-    def run(self, join):
-        self.build(join).run(self.bootstrap, until="end")
+    def run(self, join, **options):
+        self.build(join).run(self.bootstrap, until="end", **options)
         with View(self.bootstrap, f"{self.name}-out", key=self.kind, value=list) as view:
             return dict(view.items())
 
@@ -155,7 +155,7 @@ def test_topics_with_different_forms_are_joined_until_a_key_is_in_another_partit
     assert tables.run(by_key) == {tables.key_of(first): [first, first]}
     tables.send("left", NUMBERS, partition=0)
     with pytest.raises(TopologyError, match=r"test_streams_joined_rows\.py:\d+: .* would miss rows"):
-        tables.run(by_key)
+        tables.run(by_key, accept=f"one-partitioner:{tables.name}-left")  # That satisfies only the table.
 
 
 def test_stored_groups_are_not_moved_for_a_new_join(cluster):

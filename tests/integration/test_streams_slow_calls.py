@@ -17,6 +17,11 @@ from tests.integration.test_streams import cluster, running, send, topic, until
 __all__ = ["cluster", "topic"]
 
 
+def run_placed(cluster, app):
+    """Run to the end of the topic with the application's name, whose keys `send_numbers` has placed."""
+    return app.run(cluster.bootstrap, until="end", accept=f"one-partitioner:{app.name}")
+
+
 def send_numbers(cluster, topic, numbers, partition=0):
     send(
         cluster,
@@ -76,11 +81,11 @@ def test_exactly_the_records_before_a_failed_one_are_committed_with_their_state(
         f"{topic}-out"
     )
     with pytest.raises(ProcessingError, match="at offset 45: ZeroDivisionError") as raised:
-        app.run(cluster.bootstrap, until="end")
+        run_placed(cluster, app)
     assert isinstance(raised.value.__cause__, ZeroDivisionError)
     assert (committed(cluster, topic), written(cluster, topic)) == (45, list(range(45)))
     poison.clear()
-    app.run(cluster.bootstrap, until="end")
+    run_placed(cluster, app)
     assert written(cluster, topic) == list(range(100))
 
 
@@ -129,7 +134,7 @@ def test_the_partitions_of_a_process_share_the_concurrency(cluster, before):
         send_numbers(cluster, topic, [0], partition)
     app = App(topic)
     before(app.stream(topic, value=int)).map_async(call, concurrency=4, timeout="30s").to(f"{topic}-out")
-    assert app.run(cluster.bootstrap, until="end").written == 6 and max(counts) == 4
+    assert run_placed(cluster, app).written == 6 and max(counts) == 4
 
 
 def test_a_hung_call_holds_back_only_later_records_of_its_partition_and_ends_with_the_stop_timeout(
