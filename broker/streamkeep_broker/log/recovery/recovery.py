@@ -261,25 +261,27 @@ class _Recovery:
         first = self._segments[0]
         if first.base_offset > known >= self._checkpoint.durable_floor:
             # After a full truncation, only the files know the new start, whatever the journal's floor.
-            known = max(known, self._first_written_offset())
+            known = self._first_written_offset(known)
         if first.base_offset <= known:
             return max(self._checkpoint.log_start_offset, first.base_offset)
         reason = "the segments before this one are missing"
         self._findings.add_defect(Defect(first.path, 0, 0, known, reason))
         return known
 
-    def _first_written_offset(self) -> int:
+    def _first_written_offset(self, known: int) -> int:
         """Return where the log began when it was last emptied, or else its first segment's offset.
 
         The leader epoch file tells, because it is synced before a segment is sealed. It does not follow
-        retention, though, so it proves nothing if the checkpoint that records deletions is lost.
+        retention, though, so it proves nothing if the checkpoint that records deletions is lost. Nor does it
+        if it begins below the `known` start: a full truncation has then reset the checkpoint, but not begun.
         """
         try:
             has_checkpoint = self._path.name in read_checkpoints(self._disk, self._path.parent)
         except BrokenSealError:
             has_checkpoint = False
         starts = self._states.epochs.starts
-        return starts[0].start_offset if starts and has_checkpoint else self._segments[0].base_offset
+        is_current = has_checkpoint and bool(starts) and starts[0].start_offset >= known
+        return starts[0].start_offset if is_current else self._segments[0].base_offset
 
     def _wipe(self, log_start_offset: int) -> None:
         """Remove all segments and restart the log at `log_start_offset`, which is past its last record."""
