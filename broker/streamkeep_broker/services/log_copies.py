@@ -49,9 +49,16 @@ class LogCopiesService:
     """
 
     def __init__(
-        self, *, partitions: Partitions, logs: LogManager, clock: Clock, on_whole: Callable[[Partition], None]
+        self,
+        *,
+        partitions: Partitions,
+        logs: LogManager,
+        clock: Clock,
+        on_whole: Callable[[Partition], None],
+        has_nothing_to_fill: Callable[[Partition], bool],
     ) -> None:
         self._on_whole = on_whole
+        self._has_nothing_to_fill = has_nothing_to_fill
         self._partitions = partitions
         self._logs = logs
         self._clock = clock
@@ -111,6 +118,8 @@ class LogCopiesService:
         except StreamkeepError as error:
             return CheckLogResponse(damage=error.message)
         log = partition.log
+        if log.defects and self._has_nothing_to_fill(partition):
+            return CheckLogResponse(is_whole=True)
         if log.defects:
             return CheckLogResponse(damage=str(log.defects[0]))
         scan = self._scan_of(log)

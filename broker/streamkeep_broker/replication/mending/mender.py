@@ -86,6 +86,16 @@ class Mender:
         self.reports.repaired(partition)
         self.reconsider(log.key)
 
+    def has_nothing_to_fill(self, partition: Partition) -> bool:
+        """Return whether a survey since the last finding has shown no hole, so that only the end is in doubt.
+
+        No copy can mend an end. Such a replica leads only if none has more, so the others need not wait.
+        """
+        case = self._cases.get(partition)
+        if case is None or case.filler.damaged:
+            return False
+        return case.surveyed == self.reports.trouble(partition).findings
+
     async def stop(self) -> None:
         """Cancel all work. Recovery removes or completes what it leaves."""
         await cancel_and_wait(*self._tasks.values())

@@ -110,6 +110,7 @@ class Pushing:
             partitions=cast(Partitions, self.hosted),
             logs=self.logs,
             clock=self.machine.clock,
+            has_nothing_to_fill=lambda _: False,
             on_whole=lambda _: None,
         )
         services = [
