@@ -134,7 +134,8 @@ async def topic_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
 async def origin_ids(client: Client, topics: Iterable[str]) -> dict[str, bytes]:
     """Return the ids that the topics share with their mirrors and backups."""
     timeout_s = client.request_timeout_s
-    return {each: (await client.metadata.topic(each, timeout_s=timeout_s)).origin_id for each in topics}
+    current_topic = client.metadata.current_topic  # A reset may have replaced a cached one.
+    return {each: (await current_topic(each, timeout_s=timeout_s)).origin_id for each in topics}
 
 
 async def why_incomplete(client: Client, origins: Mapping[str, bytes]) -> str:
