@@ -20,8 +20,9 @@ bench-kafka-protocol: setup ## Kafka's clients, beside Kafka and the last releas
 bench-fleet: setup ## Many small producers beside the last release and Kafka (RATES, DURATION, ROUNDS, PEERS, WARM_UP)
 	$(BIN)/python -m tests.bench.fleet $(if $(RATES),--rates $(RATES)) $(if $(DURATION),--seconds $(DURATION)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS)) $(if $(WARM_UP),--kafka-warm-up $(WARM_UP))
 
-bench-bulk: setup ## The SDK's bulk rates beside the last release (ROUNDS, PEERS=none)
-	$(BIN)/python -m tests.bench.bulk $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+# ROWS is any of rates, which is the default, small and transactions.
+bench-bulk: setup ## The rows of `make bench` beside the last release (ROWS, ROUNDS, PEERS=none)
+	$(BIN)/python -m tests.bench.bulk $(if $(ROWS),--rows $(ROWS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-lone-send: setup ## The caller's CPU time for one awaited send, beside confluent-kafka and the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lone_send $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))

@@ -25,6 +25,11 @@ RATES = {
 SHARES = [("transactions", "plain"), ("transactions", "flushed"), ("read_committed", "read_uncommitted")]
 
 
+def run_round(driver, number, share):
+    transactions = max(1, round(RECORDS * share / PER_TRANSACTION))
+    return driver.run(name=f"tx-{number}", transactions=transactions, each=PER_TRANSACTION, size=SIZE)
+
+
 def compare(kafka, ours, *, nodes, rounds, share):
     """Print all figures. With several nodes, one broker of ours is dead afterwards."""
     drivers = [
@@ -32,12 +37,9 @@ def compare(kafka, ours, *, nodes, rounds, share):
         Driver(kafka.python, "transact_kafka.py", kafka.bootstrap, replicas=nodes, servers=kafka.pids()),
     ]
     figures = [Figures(), Figures()]
-    transactions = max(1, round(RECORDS * share / PER_TRANSACTION))
     for number in range(rounds + 1):
         for driver, counted in zip(drivers, figures, strict=True):
-            measured = driver.run(
-                name=f"tx-{number}", transactions=transactions, each=PER_TRANSACTION, size=SIZE
-            )
+            measured = run_round(driver, number, share)
             for name, figure in measured.items() if number else ():
                 counted.add(name, figure)
     for driver in drivers:
