@@ -10,7 +10,7 @@ import pytest
 
 from streamkeep.connect import Unavailable
 from streamkeep.testing import Cluster
-from tests.connectors.postgres.capture import eventually, fill
+from tests.connectors.postgres.capture import ITEMS, eventually, fill
 from tests.connectors.postgres.test_migrations import notices
 from tests.support.release import LAST_RELEASE, unpack
 
@@ -70,6 +70,21 @@ async def test_a_copy_gives_way_to_the_next_migration_and_resumes_under_its_name
     await capture.run()
     assert [each["id"] for each in capture.values()] == [*range(1, 101)] * 2
     assert copies(capture) == ["", "column flag was added with values"]
+
+
+@pytest.mark.parametrize("is_partitioned", [False, True])
+async def test_an_interrupted_second_copy_hides_no_change_and_repeats_no_row(capture, db, is_partitioned):
+    if is_partitioned:
+        partition = "create table all_items partition of items for values from (0) to (100)"
+        db.sql("drop table items", f"{ITEMS} partition by range (id)", partition)
+    await capture.run(fill(1, 20))
+    db.sql(FLAG)
+    await capture.run_one_batch(b"r")
+    await capture.run(
+        fill(21, 21), "update items set name = '' where id = 18", "delete from items where id = 19"
+    )
+    assert capture.history().split()[20 + 16 :] == ["c21", "u18", "d19", "r17", "r20"]
+    assert (len(copies(capture)), capture.differences()) == (2, set())
 
 
 async def test_a_notice_of_the_last_release_starts_no_copy(capture, db, tmp_path):

@@ -105,6 +105,9 @@ class Captured(Struct, frozen=True, omit_defaults=True):
     """
     keeps_old_rows: bool = False
     """Whether the topic keeps the records of removed rows when the table is copied to it again."""
+    streams_all: bool = False
+    """Whether changes are also written for the rows that an unfinished copy has yet to reach, and that copy
+    leaves those rows out. Readers that drop a second copy then miss no change."""
 
 
 class Attribute(Struct, frozen=True, omit_defaults=True):

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from typing import TypeAlias
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from streamkeep.connect import Batch, Context, Record
 from streamkeep.connect.connectors.postgres.catalog import drift
 from streamkeep.connect.connectors.postgres.catalog.state import CatalogState
 from streamkeep.connect.connectors.postgres.catalog.tables import define_tables
+from streamkeep.connect.connectors.postgres.copying.changed_keys import find_changed_keys
 from streamkeep.connect.connectors.postgres.copying.kept_rows import KeptRows
 from streamkeep.connect.connectors.postgres.copying.snapshot import Snapshot, take_snapshot
 from streamkeep.connect.connectors.postgres.copying.stale_keys import find_stale_keys
@@ -304,8 +305,10 @@ class Reader:
         """Bring a table's topic in line with the snapshot. First write tombstones for the rows that the table
         no longer has. Then copy the table's rows, unless the topic already has all of them."""
         others = {each.table: each for each in self._assembler.offset.captured}
+        streams_all = table in others and self._has_own_keys
         copy = others.pop(table, Captured(table, (), fingerprint))
-        if not copy.keeps_old_rows or self._watcher.histories[table.topic].shape.partitions > 1:
+        may_be_stale = not copy.keeps_old_rows or self._watcher.histories[table.topic].shape.partitions > 1
+        if may_be_stale and not self._has_streamed_on(copy):
             async with find_stale_keys(self._context, snapshot, table, self._format) as stale:
                 for records in stale.stranded_deletions():
                     yield self._batch(records)
@@ -320,6 +323,7 @@ class Reader:
         self._watcher.update(table.topic, is_emptied=False, deletes_uncertain=False)
         if copy.copied_to == ():
             self._watcher.begin_copy(table, snapshot.lsn)
+            copy = replace(copy, streams_all=streams_all)
         if copy.copied_to is not None:
             async with aclosing(self._copy_rows(snapshot, copy, list(others.values()))) as batches:
                 async for batch in batches:
@@ -327,20 +331,34 @@ class Reader:
         self._assembler.capture([*others.values(), Captured(table, fingerprint=fingerprint)])
         yield self._batch([])
 
+    @property
+    def _has_own_keys(self) -> bool:
+        return all(type(each) in BUILT_IN.values() for each in self._context.transforms)
+
+    def _has_streamed_on(self, copy: Captured) -> bool:
+        """Return whether the copy was interrupted, and the topic has all the changes since it began."""
+        return copy.streams_all and bool(copy.copied_to and self._watcher.histories[copy.table.topic].copy)
+
     def _kept_rows(self, snapshot: Snapshot, table: Table) -> KeptRows | None:
         history = self._watcher.histories[table.topic]
         if history.is_emptied or not self._keeps_partitions(table):
             return None
-        has_own_keys = all(type(each) in BUILT_IN.values() for each in self._context.transforms)
-        return KeptRows(snapshot.database, table, history, has_own_keys=has_own_keys)
+        return KeptRows(snapshot.database, table, history, has_own_keys=self._has_own_keys)
 
     async def _copy_rows(self, snapshot: Snapshot, copy: Captured, others: Sequence[Captured]) -> Batches:
         layout = await snapshot.layout(copy.table)
         name = self._watcher.histories[copy.table.topic].copy
-        async for rows in snapshot.pages(layout, after=copy.copied_to):
-            if last := next((row for row in reversed(rows) if is_utf8(layout.key_of(row))), None):
-                copy = replace(copy, copied_to=layout.key_texts(last))
-            self._assembler.capture([*others, copy])
-            events, rejected = self._split_invalid([snapshot.event("r", layout, row) for row in rows])
-            yield self._batch(list(self._format.records(events, copy=name)), rejected)
-            await snapshot.give_way(copy.table)
+        async with AsyncExitStack() as stack:
+            was_sent = None
+            if self._has_streamed_on(copy):
+                since_lsn = self._watcher.copy_lsn(copy.table)
+                changed = find_changed_keys(self._context, snapshot, copy.table, self._format, since_lsn)
+                was_sent = await stack.enter_async_context(changed)
+            async for rows in snapshot.pages(layout, after=copy.copied_to):
+                if last := next((row for row in reversed(rows) if is_utf8(layout.key_of(row))), None):
+                    copy = replace(copy, copied_to=layout.key_texts(last))
+                self._assembler.capture([*others, copy])
+                events, rejected = self._split_invalid([snapshot.event("r", layout, row) for row in rows])
+                records = self._format.records(events, copy=name)
+                yield self._batch([it for it in records if not (was_sent and was_sent(it.key))], rejected)
+                await snapshot.give_way(copy.table)

@@ -17,7 +17,7 @@ from streamkeep.connect.connectors.postgres.catalog.tables import attributes_of
 from streamkeep.connect.connectors.postgres.copying.kept_rows import Fate
 from streamkeep.connect.connectors.postgres.database import Database
 from streamkeep.connect.connectors.postgres.decoding.formats import ENVELOPE_FIELDS
-from streamkeep.connect.connectors.postgres.decoding.pgoutput import format_lsn
+from streamkeep.connect.connectors.postgres.decoding.pgoutput import format_lsn, parse_lsn
 from streamkeep.connect.connectors.postgres.offset import (
     Attribute,
     Captured,
@@ -58,6 +58,10 @@ class Watcher:
         """Name the copy that begins at `lsn` by that position and by the causes that it repairs."""
         name = f"{format_lsn(lsn)} {'; '.join(self.histories[table.topic].causes)}".rstrip()
         self.update(table.topic, copy=name, causes=(), is_altered=False)
+
+    def copy_lsn(self, table: Table) -> int:
+        """Return the position at which the table's latest copy began."""
+        return parse_lsn(self.histories[table.topic].copy.partition(" ")[0])
 
     async def check_transforms(self, tables: Mapping[Table, Definition]) -> None:
         """Raise Refused if a hidden column was renamed. Report the transforms' fields that no table has."""

@@ -30,7 +30,7 @@ async def without_uncopied(
     will read those rows. The keys are compared in a query, because only PostgreSQL knows their sort order.
     """
     for each in captured:
-        if not each.copied_to or each.keeps_old_rows:
+        if not each.copied_to or each.keeps_old_rows or each.streams_all:
             continue
         if own := [event for event in events if event.layout.table == each.table]:
             order = await KeyOrder.of(database, each.table)
