@@ -229,4 +229,6 @@ async def test_values_keep_their_form_after_their_type_is_dropped(capture, db, i
     await capture.run(
         "insert into items values (1, null, '{reader}', 5, '{1,2}')", "drop type role, amount cascade"
     )
-    assert capture.values() == [{"id": 1, "name": None, "roles": ["reader"], "quota": 5, "amounts": amounts}]
+    streamed, copied = capture.values()
+    assert streamed == {"id": 1, "name": None, "roles": ["reader"], "quota": 5, "amounts": amounts}
+    assert copied == {"id": 1, "name": None}
