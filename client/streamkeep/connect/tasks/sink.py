@@ -18,6 +18,7 @@ from streamkeep.connect.errors import Refused, rewrite_advice
 from streamkeep.connect.records import Range, Record
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
+from streamkeep.connect.tasks.copy_watch import CopyWatch
 from streamkeep.connect.tasks.dead_letters import DeadLetters
 from streamkeep.connect.tasks.field_watch import FieldWatch
 from streamkeep.connect.tasks.layouts import Layouts
@@ -77,6 +78,7 @@ class SinkRun:
         self._checkpoints = Checkpoints(runtime.offsets, runtime.client.rng.randbytes(8).hex())
         self._metadata = SinkMetadata(runtime.job.id)
         self._layouts = Layouts(runtime, factory)
+        self._copies = CopyWatch(runtime.offsets, self._producer)
         self._lacking_deletions: set[str] = set()
         self._ends: dict[TopicPartition, int] = {}
         """With `--once`, the end offset at which to stop, for each partition that the sink has not yet
@@ -96,6 +98,10 @@ class SinkRun:
                 await self._start_newly_assigned()
                 await self._write_due(limits)
                 self._update_status()
+
+    @property
+    def _repeats_rows(self) -> bool:
+        return getattr(self._writer.sink, "repeats_rows", False)
 
     def _count_garbage(self) -> None:
         self._progress.garbage.add(sum(each.memory_bytes for each in self._input.buffers.values()))
@@ -190,6 +196,8 @@ class SinkRun:
             await consumer.beginning_offsets(newly_assigned),
         )
         checkpoints = await self._checkpoints.read()
+        if self._repeats_rows:
+            await self._copies.load(each.partition for each in newly_assigned.values())
         for key, buffer in newly_assigned.items():
             fallback = checkpoints.get(buffer.partition, Checkpoint(earliest[key], self._metadata))
             await self._find_start(buffer, committed[key], fallback)
@@ -219,6 +227,8 @@ class SinkRun:
             buffer.start = buffer.end = offset
             buffer.plan = metadata if (metadata.until or 0) > offset else None
             is_new = metadata is self._metadata or not (offset or buffer.plan)
+        if is_new and self._repeats_rows:
+            await self._copies.begin(buffer.partition)
         buffer.deletions = await self._deletion_watch(buffer, None if is_new else metadata)
         await self._commit(buffer, buffer.end, buffer.plan or self._metadata)
 
@@ -299,6 +309,8 @@ class SinkRun:
 
     async def _write(self, buffer: PartitionBuffer, span: Range) -> None:
         self._input.check_owned(buffer)
+        if self._repeats_rows:
+            span = await self._copies.checked(self._writer.sink, buffer, span)
         commit_plan = partial(self._commit_plan, buffer, span)
         recoveries = recoveries_of(self._runtime.client, buffer.partition)
         if isinstance(self._writer.sink, TransactionalSink) and recoveries > buffer.recoveries:

@@ -100,9 +100,11 @@ class PartitionBuffer:
             return None
         return Range(self.partition, self.start, self._end_within(limits) if is_full else self.end)
 
+    def peek(self, span: Range) -> ColumnarRecords:
+        return self.records[: bisect_left(self.records.offsets, span.end)]
+
     def take(self, span: Range) -> ColumnarRecords:
-        count = bisect_left(self.records.offsets, span.end)
-        taken = self.records[:count]
+        count = len(taken := self.peek(span))
         del self.records[:count]
         is_rest_shorter = len(self.records) < count
         self.bytes = size_of(self.records) if is_rest_shorter else self.bytes - size_of(taken)

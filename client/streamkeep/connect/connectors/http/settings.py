@@ -13,6 +13,7 @@ from msgspec import Meta
 from streamkeep.connect import Secret
 from streamkeep.connect.connectors.http.responses import BadRecordRule
 from streamkeep.connect.schemas import RegistrySettings
+from streamkeep.connect.second_copies import OnSecondCopy
 from streamkeep_common.limits import MIB
 
 KeyFormat: TypeAlias = Literal["plain", "json"]
@@ -34,6 +35,9 @@ class Settings(RegistrySettings):
     key_format: KeyFormat = "plain"
     """With `envelope`: `plain` embeds a key that is a JSON object or array, and sends any other as a string.
     `json` embeds every key, for keys such as `7` or `"2024-03-25"` with its quotes."""
+    on_second_copy: OnSecondCopy = "stop"
+    """Without `envelope`: what to do when the `postgres` source copies a table again: stop, or send the rows
+    a second time."""
     headers: dict[str, str] = field(default_factory=dict)
     """Headers for every request. The default `Content-Type` is `application/json`, or `application/x-ndjson`
     for `jsonl`."""

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass
 
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.connect import Batching, Record, Refused, Rejected, Sink, Unavailable
+from streamkeep.connect import Batching, Partition, Record, Refused, Rejected, Sink, Unavailable
 from streamkeep.connect.connectors.http.endpoint import Endpoint
 from streamkeep.connect.connectors.http.envelopes import in_envelopes
 from streamkeep.connect.connectors.http.requests import idempotency_key, json_lines
@@ -16,6 +16,7 @@ from streamkeep.connect.connectors.http.settings import Settings
 from streamkeep.connect.errors import TooSlow
 from streamkeep.connect.records import are_rows, values_of
 from streamkeep.connect.schemas import check_registry
+from streamkeep.connect.second_copies import TableRun
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import UnknownTopicError
 from streamkeep_common.retry import RetryPolicy
@@ -48,6 +49,17 @@ class HttpSink(Settings, Sink):
     @property
     def ignores_tombstones(self) -> bool:
         return not self.envelope
+
+    @property
+    def repeats_rows(self) -> bool:
+        return not self.envelope
+
+    async def check_second_copy(self, copy: TableRun, _partition: Partition) -> None:
+        raise copy.refusal(
+            "the receiver",
+            "If it ignores or replaces the rows that it has, or you have emptied it, set "
+            '`on_second_copy = "append"`. Remove that afterwards to stop before the next copy too',
+        )
 
     def batching(self) -> Batching:
         if self.format == "record":

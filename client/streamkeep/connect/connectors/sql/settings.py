@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from streamkeep.connect import Secret
 from streamkeep.connect.schemas import RegistrySettings
+from streamkeep.connect.second_copies import OnSecondCopy
 from streamkeep.datatypes.times import check_formats
 
 
@@ -29,6 +30,9 @@ class Settings(RegistrySettings):
     mode: Literal["upsert", "insert"] = "upsert"
     """`upsert` keeps one row per key, and deletes it on a tombstone. `insert` appends rows, and skips
     tombstones."""
+    on_second_copy: OnSecondCopy = field(default="stop", kw_only=True)
+    """With `insert`: what to do when the `postgres` source copies a table again, and the sink's table is not
+    empty: stop, or write the rows a second time."""
     key: list[str] | dict[str, list[str]] = field(default_factory=list)
     """The key columns: one list for all tables, or a list for each table name. The default is the table's
     primary key or, without one, its only `UNIQUE NULLS NOT DISTINCT` index."""

@@ -17,6 +17,7 @@ from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.verification import SinkTable, UncreatedTable
 from streamkeep.connect.connectors.sql.writer import Writer
 from streamkeep.connect.schemas import check_registry
+from streamkeep.connect.second_copies import TableRun
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.verification.tables import ComparedTable
 from streamkeep_common.seams.real.workers import RealWorker, RealWorkers
@@ -129,6 +130,26 @@ class Sql(Settings, TransactionalSink):
     @property
     def ignores_tombstones(self) -> bool:
         return self.mode == "insert"
+
+    @property
+    def repeats_rows(self) -> bool:
+        return self.mode == "insert"
+
+    async def check_second_copy(self, copy: TableRun, partition: Partition) -> None:
+        context, advice = self.context, 'If its readers can tell them apart, set `on_second_copy = "append"`'
+        if not (context.topics or context.topic_pattern):  # A custom transform may choose any table.
+            raise copy.refusal("the sink's table", advice)
+        name = self.table_of(context.routed(partition.topic))
+        if not await self._run(lambda writer: writer.has_rows(name)):
+            return
+        # With several partitions, the others may already have written their part of the copy.
+        topic = context.client.metadata.view.topics.get(partition.topic)
+        if topic is not None and len(topic.partitions) == 1:
+            advice += (
+                f". To replace them instead, empty the table {name}, and start the sink again. The copy has "
+                "no deleted rows, earlier versions of rows, or rows of other tables or of removed partitions"
+            )
+        raise copy.refusal(f"the table {name}", advice)
 
     async def _run(self, work: Callable[[Writer], T]) -> T:
         assert self._thread is not None

@@ -172,6 +172,11 @@ class Writer:
 
         return self._member_names.fitted(table, entries, records, has_member)
 
+    def has_rows(self, name: str) -> bool:
+        query = sa.select(sa.literal(1)).select_from(sa.table(name, schema=self._settings.schema)).limit(1)
+        with self._engine.begin() as connection:
+            return bool(self._dialect(connection).describe(name) and connection.scalar(query))
+
     def delete_offsets(self) -> None:
         with self._engine.begin() as connection:
             self._offsets.delete(connection)
