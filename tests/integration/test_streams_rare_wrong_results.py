@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from streamkeep.blocking import Producer
+from streamkeep.blocking import Admin, Producer
 from streamkeep.streams import StateError, TopologyError, count, most
 from streamkeep.streams.engine.stateless import Sink
 from streamkeep.streams.runtime.earlier_results import LiveKeys
@@ -140,6 +140,35 @@ def test_a_join_by_time_with_what_an_earlier_release_has_joined_is_refused(
         assert reading.read() == [("a", [2, 1])]
 
 
+CAPTURED = {"op": "r", "lsn": "0/1", "source": "shop/public.customers", "streamkeep.types": "id=integer"}
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_only_unmarked_results_of_an_unknown_writer_need_consent(cluster, shop, monkeypatch, is_marked):
+    def reader(reading, name):
+        table = reading.app.table(shop.topic(name), key=str, value=object)
+        reading.orders().join(table, pair).to(reading.out)
+
+    def needs_consent(name):
+        reading = type(shop)(cluster)
+        reading.send("orders", a=2)
+        reading.run(partial(reader, name=name))
+        assert reading.read() == [("a", [2, 1])]
+        return "may be a join" in reading.accepted
+
+    send(shop, "customers", CAPTURED, a=1)
+    with monkeypatch.context() as patch:
+        if not is_marked:
+            patch.setattr("streamkeep.streams.engine.stateless.is_captured", lambda _: False)
+        shop.run(writer)
+    assert not needs_consent("copy")
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_topic(f"{shop.name}.about")
+    with pytest.raises(TopologyError, match=r"results.py:\d+: .* captured tables"):
+        start(type(shop)(cluster), partial(reader, name="other"))
+    assert (needs_consent("customers"), needs_consent("copy")) == (False, not is_marked)
+
+
 # --- Late copies ---
 
 
@@ -221,3 +250,13 @@ def test_an_unreadable_output_stops_the_reset_or_the_run_after_it(shop, monkeypa
             shop.reset() if is_reset_denied else shop.run(version)
     shop.run(version)
     assert rows(shop) == {"2": {"n": 1}}
+
+
+@pytest.mark.parametrize("steps", [False, True])
+def test_a_reset_takes_no_hidden_output_for_a_deleted_one(shop, monkeypatch, steps):
+    shop.run(lambda shop: shop.table("orders").group_by(str).agg(n=count(), name="n").to(shop.out))
+    with Admin(shop.bootstrap) as admin:
+        admin.delete_topic(shop.out)
+    monkeypatch.setattr("streamkeep.streams.runtime.registry.may_be_hidden", AsyncMock(return_value=True))
+    with pytest.raises(AuthorizationFailedError, match=f"'{shop.out}' does not exist, or an ACL hides it"):
+        shop.reset(*["n"] * steps)

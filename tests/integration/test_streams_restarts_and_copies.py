@@ -1,13 +1,18 @@
 """Advice on a start time works for good, and a copy that a join cannot date stops it on every path."""
 
+import asyncio
 import time
 from functools import partial
 
 import pytest
 
+from streamkeep.connect.connectors.postgres.offset import Captured
 from streamkeep.streams import StateError, TopologyError
+from streamkeep.streams.runtime import postgres_topics
+from streamkeep.streams.runtime.earlier_results import origin_ids
 from tests.integration.test_streams_deployments import cluster, pair, shop, tokens
 from tests.integration.test_streams_wrong_results import rows, send
+from tests.unit.streams.test_unfinished_copies import TABLE, stored
 
 __all__ = ["cluster", "shop"]
 
@@ -83,6 +88,46 @@ def test_a_global_table_that_was_empty_when_it_was_copied_can_be_copied_again(sh
     for op in "cr":
         shop.run(everywhere)
         send(shop, "customers", {"op": op}, a=1)
+    shop.send("orders", a=3)
+    shop.run(everywhere)
+    assert shop.read() == [("a", [3, 1])]
+
+
+@pytest.mark.parametrize(
+    ("is_everywhere", "copying", "ends_at"),
+    [(False, "0/1", 2), (True, "0/1", 2), (True, "0/1", 1), (False, "0/2", 2)],
+)
+def test_a_join_that_has_run_before_waits_for_a_first_copy_but_no_later_one(
+    shop, monkeypatch, is_everywhere, copying, ends_at
+):
+    topic, copied, asked = shop.topic("customers"), {"op": "r", "copy": "0/1"}, []
+
+    def version(shop):
+        table = shop.app.table(topic, key=str, value=int, everywhere=is_everywhere)
+        shop.orders().left_join(table, pair, latest=True).to(shop.out)
+
+    async def entries(client):
+        """The copy ends when the connector's offsets are read for the time number `ends_at`."""
+        asked.append(client)
+        if len(asked) == ends_at:
+            await asyncio.to_thread(send, shop, "customers", copied, a=1)
+        captured = Captured(TABLE, ("b",) if len(asked) < ends_at else None)
+        return stored(captured, origin=(await origin_ids(client, [topic]))[topic], copy=copying)
+
+    shop.run(version)
+    send(shop, "customers", copied, b=1, c=1, d=1)
+    shop.send("orders", a=2)
+    monkeypatch.setattr(postgres_topics, "_entries", entries)
+    shop.run(version)
+    assert shop.read() == [("a", [2, 1 if copying == "0/1" else None])]
+
+
+def test_a_global_table_whose_first_copy_is_compacted_away_stops_nothing(shop):
+    send(shop, "customers", {"op": "r", "copy": "0/1"}, b=1)
+    shop.send("orders", a=2)
+    shop.run(everywhere)
+    shop.trim("customers")
+    send(shop, "customers", {"op": "r", "copy": "0/2"}, a=1, b=1)
     shop.send("orders", a=3)
     shop.run(everywhere)
     assert shop.read() == [("a", [3, 1])]

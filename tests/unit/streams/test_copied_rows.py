@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from streamkeep.streams import App, TopologyError
+from streamkeep.streams import App, StateError, TopologyError
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.topology import planner
 from streamkeep.streams.topology.planner import plan
@@ -137,3 +137,43 @@ def test_a_global_table_whose_copied_rows_were_all_deleted_stops_nothing():
         assert found(test, 5) == []
         capture(test, "c", "eve", COPY)
         assert found(test, 5) == ["eve"]
+
+
+def latest(everywhere):
+    app = App("a")
+    table = app.table("rows", key=str, value=str, everywhere=everywhere)
+    app.stream("events", key=str).join(table, lambda _, row: [row], latest=True).to("out")
+    return app
+
+
+def copy(test, key, name=b"0/1"):
+    test.send("rows", "ada", key=key, at=COPY, headers={"op": b"r", "copy": name})
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+@pytest.mark.parametrize("first", [partial(capture, op="c", row="eve", at=COPY), copy])
+def test_a_first_copy_stops_a_join_that_has_missed_a_row_whatever_the_table_had(everywhere, first):
+    with pytest.raises(StateError, match="before its table was copied"), latest(everywhere).test() as test:
+        first(test, key="other")
+        assert found(test, 5) == []
+        test.restart()
+        copy(test, "k")
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+def test_a_first_copy_stops_no_join_that_has_found_all_its_rows(everywhere):
+    with latest(everywhere).test() as test:
+        copy(test, "k")
+        assert found(test, 5) == ["ada"]
+        copy(test, "other")
+        assert found(test, 5, key="other") == ["ada"]
+
+
+@pytest.mark.parametrize("everywhere", [False, True])
+def test_a_reloaded_table_stops_no_join(everywhere):
+    with latest(everywhere).test() as test:
+        copy(test, "other")
+        assert found(test, 5) == []
+        test.restart()
+        copy(test, "k", b"0/2")
+        assert found(test, 5) == ["ada"]

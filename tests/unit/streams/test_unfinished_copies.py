@@ -14,8 +14,9 @@ ORIGIN = b"\x01" * 16
 TABLE = offset.Table("rows", "public", "rows", 1, 0, (offset.KeyColumn("id", 23, "int4"),), False)
 
 
-def stored(*captured):
-    history = offset.History("rows", "public.rows", 1, offset.TopicShape(ORIGIN.hex(), 1), (), (), 0)
+def stored(*captured, origin=ORIGIN, copy=""):
+    shape = offset.TopicShape(origin.hex(), 1)
+    history = offset.History("rows", "public.rows", 1, shape, (), (), 0, copy=copy)
     position = offset.Offset(offset.Origin("1", 1, "shop"), 1, "table", 0, captured)
     entries = offset.changed_entries((), position) | offset.changed_histories({}, {"rows": history})
     return {f"id//{quote(key, safe='')}".encode(): json.dumps(each).encode() for key, each in entries.items()}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from operator import itemgetter
 from typing import Any, NamedTuple
+from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,6 +18,14 @@ Headers = Sequence[tuple[str, bytes | None]]
 COPIED = ("op", b"r")
 """The header of a row that the PostgreSQL source has copied. Updates have "u", and inserts "c"."""
 TypedFields = Sequence[tuple[str, ColumnType, Any]]
+
+
+def copy_of(headers: Headers) -> int:
+    """Return a hash that identifies the copy of a table to which a record belongs, or 0."""
+    if COPIED not in headers:
+        return 0
+    named = dict(headers)  # Unlike its time, a copy's name stays the same when it is resumed.
+    return crc32(named.get("copy") or named.get("committed_ms") or b"unknown")
 
 
 class Origin(NamedTuple):

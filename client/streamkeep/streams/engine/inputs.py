@@ -19,7 +19,7 @@ from streamkeep.datatypes.row_keys import REPLACEABLE_HEADER, key_columns
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.aggregation import AggregateTable
-from streamkeep.streams.engine.columns import Columns, Headers, Origin, map_column
+from streamkeep.streams.engine.columns import Columns, Headers, Origin, copy_of, map_column
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.messages import (
@@ -123,6 +123,8 @@ class Source(Input):
         """
         self.calling: Sequence[MapAsync] = ()
         """The steps whose pending records count as unread, from upstream to downstream."""
+        self.first_copy = 0
+        """For a table, the `copy_of` its first copied row."""
         self._head: Columns | None = None
         """The first queued batch in decoded form, or None until it is decoded.
 
@@ -218,6 +220,8 @@ class Source(Input):
             times = _fill_gaps(own, max(0, self.time))
             if self.step.is_table and None in batch.values:
                 timestamps = batch.timestamps_ms
+        if self.step.is_table and not self.first_copy:
+            self.first_copy = next(filter(None, map(copy_of, batch.headers.values())), 0)
         headers = self._headers(batch)
         return Columns(keys, values, times, self._watermarks(times), headers, origin, timestamps=timestamps)
 

@@ -10,13 +10,16 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from streamkeep._program.user_functions import GENERATOR, check_function
+from streamkeep.datatypes.declarations import TYPES_HEADER
+from streamkeep.datatypes.row_keys import KEY_HEADER
 from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.column_types import with_typed_fields
-from streamkeep.streams.engine.columns import COPIED, Columns, Headers, columns_of
+from streamkeep.streams.engine.columns import COPIED, Columns, Headers, columns_of, copy_of
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import History, Version
+from streamkeep.streams.engine.state.latest import FirstCopy
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -40,8 +43,8 @@ MAX_HISTORY_BYTES = 32 * MIB
 """The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
 _UPDATED, _INSERTED = ("op", b"u"), ("op", b"c")
-JOINED = ("streamkeep.joined", b"true")
-"""Says that the header `op` is that of only one of the rows of a join of tables."""
+JOINED, UNJOINED = ("streamkeep.joined", b"true"), ("streamkeep.joined", b"false")
+"""Say whether the header `op` is that of only one of the rows of a join of tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,20 +81,23 @@ class GlobalLookup(Operator):
     key's codec, and the function that reads the table.
     """
 
-    has_preceded_table = False
-    """Whether it has joined records while its table had no copied row, so that a copy may yet come."""
+    has_missed = False
+    """Whether a record has found no row, which the table's first copy may yet bring."""
+    seen = 0, 0
+    """From then on, the name of that copy and how many of its rows have been checked."""
 
     def flush(self) -> None:
         environment, topic = self.context.environment, self.step.topic
-        if self.has_preceded_table and environment.global_tables[topic].is_copied:
-            if topic not in environment.options.accepted:
+        (name, rows), copy = self.seen, environment.global_tables[topic].first_copy
+        if self.has_missed and name in (0, copy.name):  # Otherwise compaction has removed that copy.
+            if copy.last_new > rows and topic not in environment.options.accepted:
                 raise _late_copy(self, f"start once with `--accept {topic}`")
-            self.has_preceded_table = False
+            self.seen = copy.name, max(rows, copy.rows)
 
     def receive(self, batch: Columns, _side: int) -> None:
         join, on, codec, read = self.step.config
         tables = self.context.environment.global_tables
-        self.has_preceded_table |= not (tables[self.step.topic].is_copied or self.step.is_inherited)
+        copy = tables[self.step.topic].first_copy  # Another thread may add rows during the lookups.
         batch, keys = (batch, batch.keys) if on is None else self.call(on, batch, batch.values)
         find = cache(partial(read, lambda topic, key: tables[topic].rows.get(key)))
         batch, encoded = self.apply(skipping_none(codec.encode), batch, keys)
@@ -99,7 +105,11 @@ class GlobalLookup(Operator):
             batch, encoded = self.without_failed(batch, encoded, unreadable_keys(codec, encoded))
         if not self.step.is_inherited and b"null" in b"".join(filter(None, encoded)):
             encoded = [None if key is None or has_null(codec, key) else key for key in encoded]
-        _emit_joined(self, join, *self.apply(skipping_none(find), batch, encoded))
+        batch, rows = self.apply(skipping_none(find), batch, encoded)
+        if not self.has_missed and any(row is None for row in rows):
+            self.context.environment.check_copy(self.step.topic, copy)
+            self.has_missed, self.seen = True, (copy.name, copy.rows)
+        _emit_joined(self, join, batch, rows)
 
 
 class TableLookup(StatefulOperator):
@@ -131,11 +141,10 @@ class TableLookup(StatefulOperator):
 
         Empty if the table is an aggregate.
         """
-        self._sources_to_check = [
-            it for it in self.table_steps if it.role is Role.SOURCE and not step.is_inherited
-        ]
-        self.has_preceded_table = False
-        """Whether it has joined records before its table had any, which a copy of the table may yet bring."""
+        sources = (each for each in self.table_steps if each.role is Role.SOURCE and not step.is_inherited)
+        self._sources: list[Any] = [context.operators[each] for each in sources]
+        self.has_missed = False
+        """As in `GlobalLookup`."""
         self.watermark_dated = NO_TIME
         """The latest time up to which stored table rows may carry a timestamp that is later than their real
         one.
@@ -153,33 +162,32 @@ class TableLookup(StatefulOperator):
         if side == 1:
             batch, keys = self.encode_records(batch, 1)
             if batch.headers and any(map(is_captured, batch.headers)):
-                self._check_captured(batch.headers, keys)
-            elif any(batch.values):  # No copy follows the rows of another producer.
-                self.has_preceded_table = False
+                self._check_captured(batch.headers, keys, batch.values)
             self.add_versions(batch, keys)
             return
-        if self._sources_to_check:
-            self.has_preceded_table |= any(
-                not self.context.operators[it].position for it in self._sources_to_check
-            )
-            self._sources_to_check = []
         batch, keys = self.encode_keys(batch)
         times = self.watermarks(batch) if self._is_aggregate else batch.times
         if self.step.config.is_latest:
             times = [END_OF_TIME] * len(batch)
         found = self.apply(self._find, batch, keys, times)
+        if self._sources and not self.has_missed and any(row is None for row in found[1]):
+            for source in self._sources:
+                self.context.environment.check_copy(source.step.topic, FirstCopy(source.first_copy))
+            self.has_missed = True
         if self._late:
             pairs = enumerate(zip(keys, times, strict=True))
             keep_late(self, batch, [index for index, each in pairs if each in self._late], _NO_OLD_ROW)
             self._late.clear()
         _emit_joined(self, self.step.config, *found)
 
-    def _check_captured(self, headers: Sequence[Headers], keys: Sequence[bytes]) -> None:
+    def _check_captured(self, headers: Sequence[Headers], keys: Sequence[bytes], rows: Sequence[Any]) -> None:
         """Stop at the rows of a captured table if results would be wrong, or have been."""
         if self._has_timestamps and not self.step.is_inherited:
             refuse(refusals_of_captured_join(self.step, headers))
-        copied = (key for key, each in zip(keys, headers, strict=True) if COPIED in each)
-        if self.has_preceded_table and any(self.history.find(it, END_OF_TIME) is None for it in copied):
+        first = {each.first_copy for each in self._sources} - {0} if self.has_missed else ()
+        records = zip(keys, headers, rows, strict=True)
+        copied = (key for key, each, row in records if row is not None and copy_of(each) in first)
+        if first and any(self.history.newest_row(key) is None for key in copied):
             reset = f"streamctl streams reset {self.context.environment.options.name}"
             raise _late_copy(self, f"run `{reset} --step {self.step.name}`")
 
@@ -264,6 +272,14 @@ class TableLookup(StatefulOperator):
 
 def is_captured(headers: Headers) -> bool:
     return COPIED in headers or _UPDATED in headers or _INSERTED in headers
+
+
+def may_be_joined(headers: Headers) -> bool:
+    """Return whether Streams has made a record of the PostgreSQL source's rows, without saying how. A step
+    that makes new values drops their types, and `to_rows` adds the names of its key."""
+    names = dict(headers)
+    is_derived = TYPES_HEADER not in names or KEY_HEADER in names
+    return is_derived and "lsn" in names and "source" in names and JOINED[0] not in names
 
 
 def goes_by_timestamps(lookup: Step) -> bool:

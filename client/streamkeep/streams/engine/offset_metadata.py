@@ -40,7 +40,11 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     retries: list[str] = msgspec.field(default_factory=list)
     """As in `Context`."""
     early: list[str] = msgspec.field(default_factory=list)
-    """The joins of streams that have `has_preceded_table`."""
+    """The joins of streams that have `has_missed`."""
+    seen: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
+    """As in `GlobalLookup`."""
+    first_copy: int = 0
+    """As in `Source`."""
     lead_in_end: int = 0
     """The offset at which the lead-in of a reset ends, until the task has passed it."""
     skipped_by: str | None = None

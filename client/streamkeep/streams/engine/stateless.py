@@ -20,7 +20,7 @@ from streamkeep.streams.declared_outputs import DeclaredOutput
 from streamkeep.streams.engine import lead_in
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
-from streamkeep.streams.engine.joins import JOINED, is_captured
+from streamkeep.streams.engine.joins import JOINED, UNJOINED, is_captured, may_be_joined
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.type_hints import with_type_hints
@@ -280,6 +280,8 @@ class Sink(Operator):
             times = [min(time, now_ms) for time in times]
         if (headers := batch.headers) and self._marks_joined_rows:
             headers = [[*it, JOINED] if is_captured(it) and JOINED not in it else it for it in headers]
+        elif headers:
+            headers = [[*it, UNJOINED] if is_captured(it) and may_be_joined(it) else it for it in headers]
         self.context.write(Write(topic, batch.keys, batch.values, times, headers, partition))
 
 

@@ -118,7 +118,8 @@ class Task:
         self.interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
         self._concatenate_batches_for_calls(spec.steps)
         self._lookups = _of_class(TableLookup, self._stateful)
-        self._joins = [it for it in self.operators.values() if isinstance(it, TableLookup | GlobalLookup)]
+        self._globals = _of_class(GlobalLookup, self.operators.values())
+        self._joins: list[TableLookup | GlobalLookup] = [*self._lookups, *self._globals]
         self._mark_looked_up_joins()
         self.resumed: dict[Step, OffsetMetadata] = {}
         """The metadata of the offset at which each input has started."""
@@ -241,7 +242,7 @@ class Task:
         return [each for each in ready if any(each.step in lookup.table_steps for lookup in self._lookups)]
 
     def _progress(self) -> list[int]:
-        early = [each.has_preceded_table for each in self._joins]
+        early = [each.has_missed for each in self._joins] + [each.seen[0] for each in self._globals]
         return [*(it.position for it in self.inputs), *(it.time_at_position for it in self.sources), *early]
 
     def _flush(self) -> Iterator[StateChange]:
@@ -260,27 +261,33 @@ class Task:
 
     def _offsets(self) -> dict[TopicPartition, CommittedOffset]:
         steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.uses_time}
-        dated = max((each.watermark_dated for each in self._lookups), default=None)
         corrected = {each.step.name: each for each in self._windows if each.window.lateness_ms}
         kept = {name: each.kept() for name, each in corrected.items()}
         recorded = {
             name: it.frontier.recorded for name, it in corrected.items() if it.frontier.recorded < steps[name]
         }
         retries = sorted(map(short_name, self.context.retries))
-        early = [short_name(each.step.topic) for each in self._joins if each.has_preceded_table]
+        program = self._with_joins(self._program)
         offsets = {}
         for each in self.inputs:
-            progress = replace(self._program, steps=steps, watermark_dated=dated, kept=kept, retries=retries)
-            progress.recorded, progress.early = recorded, early
+            progress = replace(program, steps=steps, kept=kept, retries=retries, recorded=recorded)
             progress.is_bounded = self._is_bounded
             if each is self.inputs[0]:
                 progress.losses = self.context.losses
             if isinstance(each, Source):
                 progress.time, progress.silent_ms = each.time_at_position, each.silent_ms
                 progress.lead_in_end = each.lead_in_end if each.position < each.lead_in_end else 0
-                progress.skipped_by = self._skipped_by(each)
+                progress.skipped_by, progress.first_copy = self._skipped_by(each), each.first_copy
             offsets[each.topic_partition] = with_metadata(each.position, progress)
         return offsets
+
+    def _with_joins(self, metadata: OffsetMetadata) -> OffsetMetadata:
+        return replace(
+            metadata,
+            watermark_dated=max((each.watermark_dated for each in self._lookups), default=None),
+            early=[short_name(each.step.topic) for each in self._joins if each.has_missed],
+            seen={short_name(each.step.topic): each.seen for each in self._globals if each.has_missed},
+        )
 
     def _skipped_by(self, source: Source) -> str | None:
         if not source.step.is_table:
@@ -298,7 +305,7 @@ class Task:
             self.resumed[each.step] = progress
             if isinstance(each, Source):
                 each.time, each.silent_ms = progress.time, progress.silent_ms
-                each.lead_in_end = progress.lead_in_end
+                each.lead_in_end, each.first_copy = progress.lead_in_end, progress.first_copy
                 self.context.resumed_time = max(self.context.resumed_time, progress.time)
             for operator in self._stateful:
                 operator.frontier.time = max(
@@ -312,14 +319,18 @@ class Task:
             source.has_skipped = has_skipped_rows(self.resumed[source.step], self.resumed.values())
         for windows in self._windows:
             windows.committed = _last_kept(windows.step.name, self.resumed.values())
-        first = self.resumed[self.inputs[0].step]
+        self._resume_joins(self.resumed[self.inputs[0].step])
+        for operator in self._stateful:
+            operator.resume()
+
+    def _resume_joins(self, first: OffsetMetadata) -> None:
         for lookup in self._lookups:
             times = [lookup.frontier.time, *(each.time for each in self.sources if each.step.is_table)]
             lookup.watermark_dated = max(times) if first.watermark_dated is None else first.watermark_dated
         for join in self._joins:
-            join.has_preceded_table = short_name(join.step.topic) in first.early
-        for operator in self._stateful:
-            operator.resume()
+            join.has_missed = short_name(join.step.topic) in first.early
+        for join in self._globals:
+            join.seen = first.seen.get(short_name(join.step.topic), join.seen)
 
 
 def _of_class(kind: type[T], operators: Iterable[Operator]) -> list[T]:

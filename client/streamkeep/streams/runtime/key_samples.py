@@ -14,8 +14,14 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
-from streamkeep.streams.engine.columns import map_column
-from streamkeep.streams.engine.joins import JOINED, goes_by_timestamps, is_captured, refusals_of_captured_join
+from streamkeep.streams.engine.columns import Headers, map_column
+from streamkeep.streams.engine.joins import (
+    JOINED,
+    goes_by_timestamps,
+    is_captured,
+    may_be_joined,
+    refusals_of_captured_join,
+)
 from streamkeep.streams.engine.key_checks import KeyPlaces
 from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import Refusal, TopologyError
@@ -28,6 +34,7 @@ from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.postgres_topics import origins_with_row_keys
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import StoredRecords
+from streamkeep.streams.topology.consent import how_to_accept, token_for
 from streamkeep.streams.topology.key_forms import (
     Copartitioned,
     Forms,
@@ -127,23 +134,37 @@ async def check_new_steps(client: Client, plan: Plan, options: Options) -> None:
     for step in (each for each in new if each.role is Role.LOOKUP and goes_by_timestamps(each)):
         for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
             batches = await _read(client, table, plan.existing.get(table, 0), 1)
-            headers = list(filter(is_captured, (it for each in batches for it in each.headers.values())))
-            if headers and await _is_written_by_join(client, table):
-                headers = [[*headers[0], JOINED]]
-            refusals += refusals_of_captured_join(step, headers)
+            if headers := list(filter(is_captured, (it for each in batches for it in each.headers.values()))):
+                refusals += await _joined_rows(client, step, table, headers, options)
     refuse(refusals)
 
 
-async def _is_written_by_join(client: Client, topic: str) -> bool:
-    """Ask the applications' descriptions, because 0.8.0 has not marked the results of a join of tables."""
+async def _joined_rows(
+    client: Client, step: Step, table: str, headers: Sequence[Headers], options: Options
+) -> list[Refusal]:
+    """Refuse a join by time with a table whose captured rows have these headers, if they may be joined."""
+    is_joined, token = await _is_written_by_join(client, table), token_for(table)
+    if is_joined is None and any(map(may_be_joined, headers)) and token not in options.accepted:
+        problem = (
+            f"step '{step.name}' needs the earlier rows of '{table}', which may be a join of captured "
+            "tables: 0.8.0 has written it, and its application is deleted or may not be read"
+        )
+        advice = f"Pass latest=True. If that application joined no tables, {how_to_accept(token)}."
+        return [Refusal(problem, advice, step.declared_at)]
+    return list(refusals_of_captured_join(step, [[*headers[0], JOINED]] if is_joined else headers))
+
+
+async def _is_written_by_join(client: Client, topic: str) -> bool | None:
+    """Ask the applications' descriptions, because 0.8.0 has not marked the results of a join of tables.
+    Return None if none of them names the topic."""
+    is_joined = None
     topics = [each.name for each in await ClusterAdmin(client).list_topics()]
     for app in await find_applications(topics, lambda each: read_from(client, each)):
         if topic in app.outputs and (about := await Registry(client, app.name).about()):
             output = (about.table_outputs or {}).get(topic)
             tables = (it for name, it in about.internal.items() if not output or name in output.changelogs)
-            if any(len(each.copies) > 1 or each.has_foreign_keys for each in tables):
-                return True
-    return False
+            is_joined = is_joined or any(len(each.copies) > 1 or each.has_foreign_keys for each in tables)
+    return is_joined
 
 
 async def _misplaced_keys(client: Client, plan: Plan, steps: list[Step], options: Options) -> list[Refusal]:

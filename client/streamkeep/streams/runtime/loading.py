@@ -121,13 +121,19 @@ class TopicCopy:
         self._loader = Loader(client, self._apply)
         self._following: asyncio.Task[None] | None = None
 
+    async def catch_up(self) -> None:
+        """Load all records committed before this call, and go on following the topic."""
+        await cancel_and_wait(self._following)
+        await self._loader.catch_up()
+        self._following = start_task(self._loader.follow(self._topic, self.latest.forget_deleted))
+
     async def start(self, timeout_s: float | None = None) -> None:
         """Load into `rows` all records committed before this call, then follow the topic in the
         background."""
         try:
             async with asyncio.timeout(timeout_s) as timeout:
                 await self._loader.assign_topic(self._topic)
-                await self._loader.catch_up()
+                await self.catch_up()
         except TimeoutError:
             if not timeout.expired():
                 raise
@@ -135,7 +141,6 @@ class TopicCopy:
                 f"topic '{self._topic}' was not loaded within {timeout_s:g} s",
                 advice="Allow more time, and check whether a transaction is open on the topic.",
             ) from None
-        self._following = start_task(self._loader.follow(self._topic, self.latest.forget_deleted))
 
     def check(self) -> None:
         """Raise the error that stopped the background updates, if there is one."""

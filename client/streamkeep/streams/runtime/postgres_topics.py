@@ -16,7 +16,9 @@ from streamkeep._cluster.client import Client
 from streamkeep._topics.applications import CONNECT_OFFSETS_TOPIC
 from streamkeep._topics.compacted import load
 from streamkeep.admin.admin import ClusterAdmin
+from streamkeep.streams.engine.columns import COPIED, copy_of
 from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -48,6 +50,7 @@ class _History(msgspec.Struct):
     topic: str
     shape: tuple[str, int]
     """The origin id and the partition count of the topic that gets the records, also after a `route`."""
+    copy: str = ""
 
 
 class _HistoryEntry(msgspec.Struct):
@@ -65,6 +68,14 @@ async def origins_with_row_keys(client: Client) -> set[str]:
         for _, history, position, captured in _tables(await _entries(client))
         if captured and position.format == "table" and _has_row_key(captured.table)
     }
+
+
+async def is_copying(client: Client, topic: str, name: int) -> bool:
+    """Return whether the copy with this name, or any if it is 0, has yet to bring rows to the topic."""
+    origin = (await origin_ids(client, [topic]))[topic].hex()
+    unfinished = _unfinished(entries := await _entries(client), [origin])
+    copies = (it.copy for _, it, _, _ in _tables(entries) if it.shape[0] in unfinished)
+    return any(name in (0, copy_of([COPIED, ("copy", each.encode())])) for each in copies)
 
 
 async def wait_for_copies(client: Client, origins: Mapping[str, bytes]) -> None:

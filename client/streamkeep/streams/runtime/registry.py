@@ -134,7 +134,7 @@ class Registry:
         topics = [topic for topic, each in about.internal.items() if not steps or each.step in steps]
         if not steps:
             topics.append(offsets_topic(self.app))
-        await self._check_none_hidden(topics)
+        await self._check_none_hidden([*topics, *_table_outputs(about, topics)])
         if not validate_only:
             await note_results(self._client, self.app, about, steps)
             dropped = steps or [each.step for each in about.internal.values()]
@@ -182,7 +182,7 @@ class Registry:
 
     async def _check_none_hidden(self, topics: Sequence[str]) -> None:
         """Raise AuthorizationFailedError if an ACL may hide one of the topics. A hidden topic looks already
-        deleted, so a reset would appear to succeed and leave its state behind."""
+        deleted, so a reset would appear to succeed and leave state or stale results behind."""
         for topic in await self._admin.describe_topics(topics):
             if topic.HasField("error") and await may_be_hidden(self._admin, topic.name):
                 raise AuthorizationFailedError(
@@ -192,3 +192,11 @@ class Registry:
 
     async def write(self, key: bytes, value: bytes | None) -> None:
         await send_record(self._client, self.topic, key, value)
+
+
+def _table_outputs(about: About, changelogs: Collection[str]) -> list[str]:
+    """Return the topics that tables with these changelogs write. Earlier releases did not record which."""
+    if about.table_outputs is None:
+        tables = (it for it, each in about.internal.items() if each.kind in ("table", "table join"))
+        return about.sinks if any(each in changelogs for each in tables) else []
+    return [topic for topic, it in about.table_outputs.items() if {*it.changelogs} & {*changelogs}]

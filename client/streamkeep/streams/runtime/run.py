@@ -14,16 +14,19 @@ from streamkeep._program.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.key_checks import is_placed_by_producers
+from streamkeep.streams.engine.state.latest import FirstCopy
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime.deletions import deleted_topics
 from streamkeep.streams.runtime.deployment import Deployment, deploy
 from streamkeep.streams.runtime.directory import Directory
+from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.ending import Ending
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.loading import TopicCopy
 from streamkeep.streams.runtime.loop_calls import on_loop, only_in_this_process
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
+from streamkeep.streams.runtime.postgres_topics import is_copying, wait_for_copies
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
@@ -56,6 +59,10 @@ _ENDS_SESSION = (
 )
 """The errors after which the process rejoins its group and resumes from the last commit, as it does after
 retriable errors."""
+
+
+class _UnfinishedCopyError(Exception):
+    """Ends a session before it commits a record whose row may be yet to come. Its argument is the topic."""
 
 
 class Run:
@@ -116,6 +123,30 @@ class Run:
         """Return True if the run has reached the end of its input, and False if it was stopped."""
         deployment = self._waits.wait_for(deploy, self._client, self._graph, self._options, to_end=to_end)
         environment = self._environment(deployment)
+        self._load_tables(resources, deployment, environment)
+        self._state.directory = Directory(deployment, self._client.clock, self._stopping)
+        ending = Ending(self._client, deployment, self._waits) if to_end else None
+        resources.enter_context(handling_stop_signals(self._on_signal))
+        awaited = ""
+        while not self._stopping.is_set():
+            try:
+                if awaited:
+                    self._waits.wait_for(self._load_copy, awaited)
+                    ending, awaited = ending and Ending(self._client, deployment, self._waits), ""
+                has_left = self._serve(
+                    Session(self._client, deployment, environment, self._directory), ending
+                )
+                if has_left and ending is not None and ending.wait_for_finish():
+                    return True
+            except _UnfinishedCopyError as copy:
+                awaited = copy.args[0]
+            except errors.StreamkeepError as error:
+                if not self._can_resume(error, deployment):
+                    raise
+                self._report_interruption(error)
+        return False
+
+    def _load_tables(self, resources: ExitStack, deployment: Deployment, environment: Environment) -> None:
         loads: dict[TopicCopy, _Start] = {table: table.start for table in self._tables.values()}
         if any(count > 1 and is_placed_by_producers(it) for it, count in environment.partitions.items()):
             misplaced = MisplacedKeys(self._client, deployment, environment.misplaced)
@@ -125,21 +156,19 @@ class Run:
             Stopping(self._stopping, self._client.clock, grace_s=0).wait_for(start)
         self._followed = list(loads)
         self._state.global_tables = {topic: table.rows for topic, table in self._tables.items()}
-        self._state.directory = Directory(deployment, self._client.clock, self._stopping)
-        ending = Ending(self._client, deployment, self._waits) if to_end else None
-        resources.enter_context(handling_stop_signals(self._on_signal))
-        while not self._stopping.is_set():
-            try:
-                has_left = self._serve(
-                    Session(self._client, deployment, environment, self._directory), ending
-                )
-                if has_left and ending is not None and ending.wait_for_finish():
-                    return True
-            except errors.StreamkeepError as error:
-                if not self._can_resume(error, deployment):
-                    raise
-                self._report_interruption(error)
-        return False
+
+    async def _check_copy(self, topic: str, seen: FirstCopy) -> None:
+        is_unfinished = await is_copying(self._client, topic, seen.name)
+        if not is_unfinished and (table := self._tables.get(topic)) is not None:
+            await table.catch_up()  # The copy may have ended since the lookup.
+            is_unfinished = table.latest.first_copy != seen
+        if is_unfinished:
+            raise _UnfinishedCopyError(topic)
+
+    async def _load_copy(self, topic: str) -> None:
+        await wait_for_copies(self._client, await origin_ids(self._client, [topic]))
+        if topic in self._tables:
+            await self._tables[topic].catch_up()
 
     def _report_interruption(self, error: errors.StreamkeepError) -> None:
         app = self._graph.app
@@ -204,6 +233,7 @@ class Run:
             self._client.clock.now_ms,
             deployment.max_letter_bytes,
             can_keep_late=lambda: self._waits.wait_for(deployment.chosen_topics.can_keep_late),
+            check_copy=lambda topic, seen: self._waits.wait_for(self._check_copy, topic, seen),
             placements=deployment.placements,
             right_versions=deployment.fill_plan.right_versions,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Container, Mapping
 from contextlib import suppress
-from zlib import crc32
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.deletions import DeletionWatch
@@ -17,7 +16,7 @@ from streamkeep.consumer.member import Member
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
-from streamkeep.streams.engine.columns import COPIED
+from streamkeep.streams.engine.columns import copy_of
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
 from streamkeep.streams.engine.reach import feeding_topics
@@ -126,9 +125,7 @@ class SourceWatch:
     def _check_copies(self, batch: ConsumedBatch) -> None:
         name = batch.topic_partition
         for index, headers in batch.headers.items():
-            if COPIED in headers:
-                named = dict(headers)  # Unlike its time, a copy's name stays the same when it is resumed.
-                snapshot = crc32(named.get("copy") or named.get("committed_ms") or b"unknown")
+            if snapshot := copy_of(headers):
                 if snapshot != self._snapshots.get(name, 0 if index else snapshot):
                     self._refuse_copy(name, batch.offsets[index], snapshot)
                 self._snapshots[name] = snapshot

@@ -180,7 +180,7 @@ class Filler:
     def _fill_lookup(self, join: TableLookup, work: Work) -> Iterator[int]:
         table, is_new = TableRows(join.step.inputs[1], join, work.copies), work.copies is Copies.NONE
         if is_new:
-            join.watermark_dated, join.has_preceded_table = NO_TIME, False
+            join.watermark_dated, join.has_missed = NO_TIME, False
 
         def differing() -> Iterator[Rows]:
             for keys in chunks(keys_of(table)):

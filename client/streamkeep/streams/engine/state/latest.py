@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
-from streamkeep.streams.engine.columns import COPIED, Headers
+from streamkeep.streams.engine.columns import Headers, copy_of
 from streamkeep.streams.engine.state.store import MemoryBackend
 from streamkeep.streams.published_types import with_types
 from streamkeep_common.partitioning import positive_murmur2
+
+
+class FirstCopy(NamedTuple):
+    """How much a table has of the first copy of a database's table that its topic shows."""
+
+    name: int = 0
+    rows: int = 0
+    last_new: int = 0
+    """The number of the last of those rows whose key the table lacked."""
 
 
 class LatestRows:
@@ -21,8 +30,7 @@ class LatestRows:
 
     def __init__(self, canonical: Callable[[bytes], bytes] | None) -> None:
         self.rows = MemoryBackend()
-        self.is_copied = False
-        """Whether a copy of a database has brought a key that the table lacked."""
+        self.first_copy = FirstCopy()
         self._canonical = canonical
         self._origins: dict[bytes, tuple[int, int]] = {}
         """For each key, the partition and timestamp of the record that supplied its current value."""
@@ -36,13 +44,15 @@ class LatestRows:
         headers: Mapping[int, Headers] | None = None,
     ) -> None:
         """Apply one partition's (key, value, timestamp) records that have a key. `headers` is by index."""
-        changes, is_copied = dict[Any, bytes | None](), self.is_copied
+        changes, first = dict[Any, bytes | None](), self.first_copy
         for index, (raw_key, data, timestamp) in enumerate(records):
             if raw_key is None:
                 continue
             key = raw_key if self._canonical is None else self._canonical(raw_key)
             own = headers.get(index, ()) if headers else ()
-            is_copied |= COPIED in own and key not in self._origins
+            if own and (copy := copy_of(own)) and first.name in (0, copy):
+                rows = first.rows + 1
+                first = FirstCopy(copy, rows, first.last_new if key in self._origins else rows)
             other, other_timestamp = self._origins.get(key, (partition, timestamp))
             if other != partition:
                 home = positive_murmur2(raw_key) % partition_count
@@ -52,7 +62,7 @@ class LatestRows:
             if data is None:
                 self._deleted.add(key)
         self.rows.write(changes, 0)
-        self.is_copied = is_copied  # Only now, since a join in another thread may just have missed them.
+        self.first_copy = first  # Only now, since a join in another thread may just have missed them.
 
     def forget_deleted(self) -> None:
         """Discard the bookkeeping for deleted keys. Call it only when all partitions are read to their ends,
