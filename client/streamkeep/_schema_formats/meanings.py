@@ -26,6 +26,8 @@ class Slot(msgspec.Struct, frozen=True):
     """For a Protobuf number, its message or enum. Its meaning may change from one version to the next, which
     is a rename, but not after a version that lacks it."""
     number: int = 0
+    widens: Sequence[str] = ()
+    """The other meanings whose values this one keeps."""
 
 
 class Meanings(msgspec.Struct, frozen=True):
@@ -54,7 +56,8 @@ def _change_of(slot: Slot, newest_first: Sequence[tuple[int, Meanings, Mapping[s
     may_change = bool(slot.owner)
     for version, meanings, slots in newest_first:
         if old := next((slots[key] for key in (*slot.keys, *slot.former_keys) if key in slots), None):
-            return "" if may_change or old.meaning == slot.meaning else f"{old.meaning} in version {version}"
+            is_kept = may_change or old.meaning in (slot.meaning, *slot.widens)
+            return "" if is_kept else f"{old.meaning} in version {version}"
         if slot.owner in meanings.reserved:
             if any(first <= slot.number <= last for first, last in meanings.reserved[slot.owner]):
                 return f"reserved in version {version}"

@@ -78,6 +78,40 @@ def test_a_protobuf_number_keeps_its_meaning(bodies, reason):
 
 
 @pytest.mark.parametrize(
+    ("types", "is_kept"),
+    [
+        *((("int64", each), False) for each in ("int32", "bool", "uint64", "Size")),
+        (("int32", "uint32"), False),
+        (("sint64", "sint32"), False),
+        (("fixed32", "sfixed32"), False),
+        (("Size", "Color"), False),
+        (("bytes", "string"), False),
+        (("repeated string", "string"), False),
+        (("repeated int64", "repeated int32"), False),
+        (("map<string, int64>", "map<string, int32>"), False),
+        (("map<int64, string>", "map<int32, string>"), False),
+        *(((each, "int64"), True) for each in ("int32", "uint32", "bool", "Size")),
+        (("string", "repeated bytes"), True),
+        (("map<string, int32>", "map<string, int64>"), True),
+        (("int64", "int32", "optional int32"), True),
+    ],
+)
+def test_a_protobuf_field_holds_its_earlier_values(types, is_kept):
+    enums = "enum Size { SMALL = 0; } enum Color { RED = 0; }"
+    found = reasons(*(proto(f"{enums} {each} v{number} = 2;") for number, each in enumerate(types)))
+    assert not found if is_kept else "field v1 of Order" in found
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_kept"), [(5, 7, False), (5, None, False), (5, 5, True), (None, 0, True)]
+)
+def test_an_unset_protobuf_field_keeps_its_value(before, after, is_kept):
+    options = ("" if each is None else f"[default = {each}]" for each in (before, after))
+    found = reasons(*(Schema("PROTOBUF", f"message A {{ optional int32 a = 1 {it}; }}") for it in options))
+    assert not found if is_kept else "default 5" in found
+
+
+@pytest.mark.parametrize(
     "history",
     [
         [avro("long"), avro(MILLIS)],

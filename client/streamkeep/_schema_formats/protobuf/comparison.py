@@ -16,7 +16,7 @@ _WIRE_GROUPS = (
     {"fixed32", "sfixed32"},
     {"fixed64", "sfixed64"},
 )
-_WIDENINGS = {
+WIDENINGS = {
     "bool": ("int32", "int64", "uint32", "uint64"),
     "enum": ("int32", "int64"),
     "int32": ("int64",),
@@ -83,7 +83,7 @@ class _Comparer:
         self._reduced_oneofs(reader, writer)
 
     def _type(self, read: Any, written: Any, path: str) -> None:
-        kinds = read_kind, written_kind = _kind_of(read), _kind_of(written)
+        kinds = read_kind, written_kind = kind_of(read), kind_of(written)
         read_as, written_as = describe_type(read), describe_type(written)
         change = f"the field {read.name} is {read_as} in the reader, {written_as} in the writer"
         if read_kind != written_kind and not any(group.issuperset(kinds) for group in _WIRE_GROUPS):
@@ -96,14 +96,14 @@ class _Comparer:
                 self._refuse(path, change)
         elif read.is_required and _may_drop_value(read, written):
             self._refuse(path, f"the required field {read.name} may get a value that the reader's enum lacks")
-        elif read_kind != written_kind and read_kind not in _WIDENINGS.get(written_kind, ()):
+        elif read_kind != written_kind and read_kind not in WIDENINGS.get(written_kind, ()):
             self._found.warnings.append(Problem(path, f"{change}, so not every value fits"))
 
     def _label(self, read: Any, written: Any, path: str) -> None:
         if read.is_repeated == written.is_repeated:
             return
         change = f"the field {read.name} is repeated only in the {'reader' if read.is_repeated else 'writer'}"
-        if _kind_of(written) not in _NEVER_PACKED:
+        if kind_of(written) not in _NEVER_PACKED:
             self._refuse(path, f"{change}, and repeated numbers are encoded differently")
         elif written.is_repeated:
             self._found.warnings.append(Problem(path, f"{change}, so only one of its values is read"))
@@ -155,13 +155,13 @@ def _path_of(message: Any) -> str:
     return "/" + name.replace(".", "/")
 
 
-def _kind_of(field: Any) -> str:
+def kind_of(field: Any) -> str:
     return FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
 
 
 def describe_type(field: Any) -> str:
     named = field.message_type or field.enum_type
-    return _kind_of(field) if named is None else f"the {_kind_of(field)} {named.full_name}"
+    return kind_of(field) if named is None else f"the {kind_of(field)} {named.full_name}"
 
 
 def _is_map_entry(message: Any) -> bool:

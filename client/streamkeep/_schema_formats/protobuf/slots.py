@@ -1,4 +1,4 @@
-"""Lists the names and numbers of the fields and enum values in a Protobuf file. No I/O."""
+"""Lists the names, numbers and types of the fields and enum values in a Protobuf file. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto
 
 from streamkeep._schema_formats.meanings import Meanings, Slot
-from streamkeep._schema_formats.protobuf.comparison import describe_type, messages_of
+from streamkeep._schema_formats.protobuf.comparison import WIDENINGS, describe_type, kind_of, messages_of
 
 
 def meanings_of(file: Any) -> Meanings:
@@ -22,6 +22,12 @@ def meanings_of(file: Any) -> Meanings:
         reserved[message.full_name] = [(each.start, each.end - 1) for each in declared.reserved_range]
         fields = ((each.name, each.number, f"{each.name} ({describe_type(each)})") for each in message.fields)
         slots += _slots(message.full_name, "field", fields)
+        for field in message.fields:
+            key, label = (
+                f"{message.full_name}/{field.number}",
+                f"the field {field.name} of {message.full_name}",
+            )
+            slots += _type_slots(field, key, label)
     for enum in enums:
         enum.CopyToProto(listed := EnumDescriptorProto())
         reserved[enum.full_name] = [(each.start, each.end) for each in listed.reserved_range]
@@ -41,6 +47,30 @@ def types_in(file: Any) -> tuple[list[Any], list[Any]]:
                 seen.add(inner.full_name)
                 messages.append(inner)
     return [each for each in messages if not each.GetOptions().map_entry], list(enums.values())
+
+
+def _type_slots(field: Any, key: str, label: str) -> Iterator[Slot]:
+    """The wire lets many types read each other's values, but cuts off or reinterprets what does not fit."""
+    kind = kind_of(field)
+    kinds = [kind, *(narrow for narrow, wider in WIDENINGS.items() if kind in wider)]
+    labels = ("repeated ", "") if field.is_repeated else ("",)
+    own, *narrower = (f"{prefix}{each}" for prefix in labels for each in kinds)
+    advice = "add a field with another name and number instead"
+    yield Slot([f"{key}:type"], label, own, advice, widens=narrower)
+    if field.enum_type:
+        yield Slot([f"{key}:enum"], label, f"of the enum {field.enum_type.name}", advice)
+    if not (field.is_repeated or field.message_type):
+        yield Slot([f"{key}:default"], label, _default_of(field), advice)
+    if field.message_type and field.message_type.GetOptions().map_entry:
+        for part in field.message_type.fields:
+            yield from _type_slots(part, f"{key}/{part.number}", f"a {part.name} in {label}")
+
+
+def _default_of(field: Any) -> str:
+    value = field.default_value
+    if not value:
+        return "without a default"
+    return f"with the default {value.encode() if isinstance(value, str) else value!r}"
 
 
 def _slots(owner: str, noun: str, members: Iterable[tuple[str, int, str]]) -> Iterator[Slot]:
