@@ -17,7 +17,7 @@ import pytest
 
 from streamkeep.datatypes.branches import in_branch
 from streamkeep.serializers import pydantic as pydantic_serializer
-from streamkeep.serializers import pydantic_differences, pydantic_round_trips
+from streamkeep.serializers import pydantic_differences
 from streamkeep.serializers.pydantic import PydanticSerializer
 from streamkeep.serializers.registry.avro import AvroFormat
 
@@ -241,7 +241,7 @@ def test_a_model_has_the_outcome_that_the_full_checks_give_it(seed, monkeypatch)
         model, draw = model_type(rng, rng.randint(1, 3))
         serializer, values = PydanticSerializer(model), [draw() for _ in range(40)]
         with monkeypatch.context() as patch:
-            patch.setattr(pydantic_round_trips.RoundTrips, "is_certain_and_finite", lambda *_: False)
+            patch.setattr(serializer._round_trips, "is_certain_and_finite", lambda *_: False)
             patch.setattr(pydantic_serializer, "is_surely_finite", lambda _value: False)
             patch.setattr(pydantic_differences, "_is_identical", lambda *_: False)
             patch.setattr(serializer._round_trips, "fields_with_sets", {})

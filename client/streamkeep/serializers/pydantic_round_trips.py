@@ -7,6 +7,7 @@ only what is known to be harmless is listed here, and any other part of pydantic
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from math import isfinite
 from typing import Any, TypeAlias
 
@@ -39,14 +40,17 @@ class RoundTrips:
         }
         """Where each model has its sets, in a value that is certain. Others may have them anywhere."""
         self.is_certain = _Tests(definitions, must_be_finite=False).of(model)
-        self._is_certain_and_finite = _Tests(definitions, must_be_finite=True).of(model)
-
-    def is_certain_and_finite(self, value: BaseModel) -> bool:
+        self.is_certain_and_finite = partial(_passes, _Tests(definitions, must_be_finite=True).of(model))
         """Like `is_certain`, but a value also fails if it may contain a NaN or an infinity."""
-        try:
-            return self._is_certain_and_finite(value)
-        except (TypeError, OverflowError, AttributeError):  # A field that was not validated lacks its float.
-            return False
+        if any(each.get("config", {}).get("ser_json_inf_nan") == "strings" for each in nodes):
+            self.is_certain = self.is_certain_and_finite  # Only a float field reads "NaN" as a number.
+
+
+def _passes(test: Test, value: BaseModel) -> bool:
+    try:
+        return test(value)
+    except (TypeError, OverflowError, AttributeError):  # A field that was not validated lacks its float.
+        return False
 
 
 class _Tests:

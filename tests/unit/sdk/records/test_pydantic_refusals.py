@@ -230,3 +230,15 @@ def test_a_plain_model_is_not_decoded_to_be_written(kind, value, monkeypatch):
 def test_sets_are_written_in_one_order():
     serializer, model = holding(dict[str, set[frozenset[str] | int]], {"a": {frozenset("dcba"), 64, 8, 1}})
     assert serializer.encode(model) == b'{"item":{"a":[1,8,64,["a","b","c","d"]]}}'
+
+
+@pytest.mark.parametrize("kind", [Any, float | str, list[Any], list[float]])
+def test_infinity_is_written_as_a_string_only_where_it_returns_as_a_number(kind):
+    model = create_model("M", __config__=ConfigDict(ser_json_inf_nan="strings"), v=(kind, ...))
+    serializer, infinity = PydanticSerializer(model), float("inf")
+    value = model(v=[infinity] if kind in (list[Any], list[float]) else infinity)
+    if kind == list[float]:
+        assert serializer.decode(serializer.encode(value)) == value
+    else:
+        with pytest.raises(ValueError, match="would be read as a str"):
+            serializer.encode(value)
