@@ -51,7 +51,7 @@ class Copy:
                 found = figures_in(
                     self.engine, self.connection, self.table, path, field.kind, ids=field.values
                 )
-                if not are_equal(found, field.figures):
+                if not are_equal(found, field.figures, field.kind):
                     answers[".".join(path)] = _shown(found)
                 elif foreign := self._foreign_values(path, field, fields):
                     answers[".".join(path)] = f"values in {foreign} rows that lacked the field"

@@ -48,10 +48,11 @@ def column_at(engine, path, kind):
     return ".".join(f'"{each}"' for each in path)
 
 
-def are_equal(found, expected):
+def are_equal(found, expected, kind):
     """Floats are added in any order and printed with few digits, so their last digits may differ."""
+    tolerance = Decimal("1e-6" if kind == "float" else "1e-14")  # PostgreSQL adds `real` in 32 bits.
     return all(
-        one == other or (_is_inexact(one, other) and abs(one - other) <= abs(other) * Decimal("1e-14"))
+        one == other or (_is_inexact(one, other) and abs(one - other) <= abs(other) * tolerance)
         for one, other in zip(found, expected, strict=True)
     )
 
