@@ -150,6 +150,9 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
     """The settings that determine the names and contents of the files that this sink writes. When a write is
     repeated after a crash, these settings and the transforms have the values that they had in the first
     attempt. Other settings, such as credentials, always have their current values."""
+    layout_version: ClassVar[int] = 0
+    """Raise it when new code names files differently. When a write is repeated, `self.layout_version` is
+    that of the first attempt."""
 
     @abstractmethod
     async def encode(self, span: Range, records: Sequence[Record]) -> EncodedT:

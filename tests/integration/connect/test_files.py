@@ -9,10 +9,14 @@ import pytest
 from streamkeep import Admin, Producer
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.files.reading import text_reader
+from streamkeep.connect.connectors.files.writing import layout
+from streamkeep.connect.connectors.files.writing.folder import Folder
+from streamkeep.connect.tasks.layouts import Layouts
 from streamkeep.connect.testing import kill_at_every_await, run_once, running
 from tests.support.documents import Typist
 from tests.support.waiting import until
 
+NULL = "__HIVE_DEFAULT_PARTITION__"
 _numbers = itertools.count()
 
 
@@ -53,6 +57,44 @@ async def test_the_sink_killed_at_every_await_writes_each_row_once(cluster, tmp_
         assert sorted(rows) == [b"0", b"1", b"2"]
 
     assert await kill_at_every_await(cluster.bootstrap, scenario) > 10
+
+
+@pytest.mark.parametrize("level", ["m.c", "c"])
+async def test_a_write_that_0_8_0_has_begun_is_finished_in_its_folders(cluster, tmp_path, monkeypatch, level):
+    """That release followed no dots, and did not look into a tombstone's key."""
+    topic = await cluster.topic(partitions=1)
+    config = {"path": str(tmp_path), "partition_by": [level], "metadata": True}
+    definition = {"name": topic, "connector": "files-sink", "topics": [topic], "config": config}
+    current, create = Layouts._current, Folder.create
+
+    def earlier_layout(self, versions):
+        return {name: it for name, it in current(self, versions).items() if name in ("config", "transform")}
+
+    def earlier_folder(_levels, row, *_):
+        return f"{level}={row.get(level) if 'm' in row and level in row else NULL}/"
+
+    async def create_and_stop(self, name, data):
+        await create(self, name, data)
+        if name.endswith(".jsonl"):
+            raise Refused("killed")
+
+    async with Producer(cluster.bootstrap) as producer:
+        for value in (b'{"c":"x","m":{"c":"x"}}', None):
+            await (await producer.send(topic, value, key=b'{"c":"x"}'))
+        with monkeypatch.context() as patched:
+            patched.setattr(Layouts, "_current", earlier_layout)
+            patched.setattr(layout, "folder_of", earlier_folder)
+            patched.setattr(layout.Layout, "needs_catalog", lambda *_: False)
+            patched.setattr(Folder, "create", create_and_stop)
+            with pytest.raises(Refused, match="killed"):
+                await run_once(
+                    cluster.bootstrap, definition | {"config": config | {"optional_fields": [level]}}
+                )
+        await producer.send(topic, b'{"c":"y","m":{"c":"y"}}')
+    await run_once(cluster.bootstrap, definition)
+    rows = [(file, json.loads(it)) for file in tmp_path.rglob("*.jsonl") for it in file.read_bytes().split()]
+    found = sorted((row["_offset"], file.parent.name.partition("=")[2]) for file, row in rows)
+    assert found == [(0, "x" if level == "c" else NULL), (1, NULL), (2, "y")]
 
 
 async def test_a_running_source_follows_a_file_through_rotation(cluster, tmp_path):

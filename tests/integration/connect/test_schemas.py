@@ -117,7 +117,7 @@ async def test_an_interrupted_write_is_repeated_with_the_schema_versions_that_it
     record, column = ((data, b"{}"), "_key") if part == "key" else ((None, data), "region")
     if is_older:
         registry.add("orders", order(default="north"))
-    config = {"partition_by": [column], "columns": {"region": "text"}}
+    config = {"partition_by": [column], "optional_fields": ["region"]}
     definition = await sink("objects", [record], url=str(tmp_path), **config)
     store = SinkWriter._store
     with monkeypatch.context() as patch, pytest.raises(Refused, match="interrupted"):

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from streamkeep._program.user_functions import ASYNC_GENERATOR, PLAIN, kind_of
-from streamkeep.connect.connector import BaseSink, Connector, Source
+from streamkeep.connect.connector import BaseSink, Connector, PlannedSink, Source
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.policy import UNRESTRICTED, Policy
@@ -49,6 +49,7 @@ class Factory:
         self._config = {name: each for name, each in definition.config.items() if name not in retired}
         self.is_sink = issubclass(self.kind, BaseSink)
         self.transforms = load_transforms(definition, policy)
+        self.layout_version: int = getattr(self.kind, "layout_version", 0)
         self._check_config()
         self._check_topics()
 
@@ -87,6 +88,8 @@ class Factory:
         if all(type(each) in BUILT_IN.values() for each in self.transforms):
             context.topics, context.topic_pattern = self.definition.topics, self.definition.topic_pattern
         object.__setattr__(connector, "context", context)  # The dataclass may be frozen.
+        if isinstance(connector, PlannedSink):
+            object.__setattr__(connector, "layout_version", self.layout_version)
         return connector
 
     @asynccontextmanager

@@ -52,13 +52,17 @@ class Layouts:
         earlier = replace(definition, config=current | saved, transform=layout["transform"])
         # Releases before 0.7.0 recorded no versions, and kept no retired symbols.
         decoding = Decoding(layout.get("versions", {}), may_keep_symbols="versions" in layout)
-        return self._runtime.factory(earlier), decoding
+        factory = self._runtime.factory(earlier)
+        factory.layout_version = layout.get("layout_version", 0)
+        return factory, decoding
 
     def _current(self, versions: SchemaVersions) -> dict[str, object]:
         # References such as `${env:NAME}` are saved unresolved, so no secret is stored.
         names, definition = self._setting_names(), self._factory.definition
         config = {name: value for name, value in definition.config.items() if name in names}
         layout: dict[str, object] = {"config": config, "transform": definition.transform}
+        if self._factory.layout_version:
+            layout["layout_version"] = self._factory.layout_version
         return layout | ({"versions": versions} if "schema_registry" in definition.config else {})
 
     def _setting_names(self) -> set[str]:

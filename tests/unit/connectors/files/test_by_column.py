@@ -125,9 +125,12 @@ def test_an_invalid_record_is_rejected_among_others_as_it_is_alone(file_format, 
     rng = Random(file_format)
     for _ in range(100):
         levels = rng.choice([(), [Level("day(at)")]])
-        declared = {"at": parse_type("text")} if levels else {}
         layout = Layout(
-            file_format=file_format, levels=levels, declared=declared, metadata=rng.random() < 0.5
+            file_format=file_format,
+            levels=levels,
+            optional_fields=["at"],
+            declared={},
+            metadata=rng.random() < 0.5,
         )
         records = columnar([rng.choice(INVALID) if rng.random() < 0.2 else b'{"v":1}' for _ in range(20)])
         records.timestamps_ms = [rng.choice([-(10**15), 10**15, *range(60)]) for _ in records]

@@ -54,12 +54,12 @@ class Lake:
         await self.write(self.records(*rows, **how), task)
 
     def read(self, column="v"):
-        reader = "read_json" if self.settings.get("format") == "jsonl" else "read_parquet"
+        reader = "read_" + self.settings.get("format", "parquet").replace("jsonl", "json")
         files = f"{reader}('{self.folder}/t/**/*.*', union_by_name = true, hive_partitioning = false)"
         return [each for (each,) in duckdb.sql(f"select {column} from {files} order by _offset").fetchall()]
 
     def folders(self):
-        return sorted(each.parent.name for each in self.folder.rglob("*.parquet"))
+        return sorted(each.parent.name for each in self.folder.glob("t/**/t-*"))
 
     async def follow(self, error, *flushes):
         """Do what an error says first. The last of the flushes is the one that has failed."""
@@ -226,7 +226,9 @@ async def test_a_folder_without_a_catalog_keeps_its_types(lake):
 
 
 @pytest.mark.parametrize("has_catalog", [True, False])
-@pytest.mark.parametrize("settings", [{}, {"format": "jsonl"}, {"format": "jsonl", "compression": "gzip"}])
+@pytest.mark.parametrize(
+    "settings", [{}, {"format": "csv"}, {"format": "jsonl"}, {"format": "jsonl", "compression": "gzip"}]
+)
 async def test_a_field_keeps_its_column_through_several_renames(lake, settings, has_catalog):
     lake.settings = {"schema_registry": "http://registry.invalid", **settings}
     await lake.flush({"a": 1})
@@ -264,7 +266,7 @@ async def flush_table(lake, **row):
     await lake.flush(row, types=",".join(f"{name}=integer" for name in row), headers=TABLE)
 
 
-@pytest.mark.parametrize("file_format", ["parquet", "jsonl"])
+@pytest.mark.parametrize("file_format", ["parquet", "jsonl", "csv"])
 async def test_a_tables_column_is_recognized_by_its_place(lake, file_format):
     lake.settings = {"format": file_format}
     await flush_table(lake, id=1, a=1, b=1, z=1)
@@ -314,17 +316,6 @@ async def test_a_path_follows_dots_unless_a_name_has_them(lake):
     for row in ({"m": {"c": "x"}}, {"m.c": "y"}, {"m": None}):
         await lake.flush(row)
     assert lake.folders() == [f"m.c={NULL}", "m.c=x", "m.c=y"]
-
-
-@pytest.mark.parametrize("level", ["day(m.at)", "day(at)", "at"])
-async def test_a_path_field_that_no_record_has_had_is_an_error_until_it_is_declared(lake, level):
-    lake.settings = {"partition_by": (level,)}
-    records = lake.records({"m": {"time": 1}})
-    with pytest.raises(Refused, match=r"no record has had the field '(m\.)?at'") as error:
-        await lake.write(records)
-    assert not lake.folders()
-    await lake.follow(error.value, records)
-    assert [each.partition("=")[2] for each in lake.folders()] == [NULL]
 
 
 async def test_a_tombstone_is_in_the_day_that_its_key_has(lake):

@@ -115,7 +115,8 @@ class ColumnChoice:
         wanted = next(each for each in _other_types(chosen, value) if _holds(each, value, time_format))
         if not self._merged(stored, wanted, (name,)):
             # Left to the usual values, the new column would get the type that has just failed.
-            return f"{self._change(name, field, wanted)} and with {_setting(self._successor(field), wanted)}"
+            declaration = _setting(successor(self._folder, field), wanted)
+            return f"{self._change(name, field, wanted)} and with {declaration}"
         advice = f"To write such values, set {_setting(name, wanted)}"
         if wanted.kind == "interval":
             return f"{advice}, which counts a month as 30 days"
@@ -125,13 +126,8 @@ class ColumnChoice:
             return f"{advice}. If all are numbers, which text sorts wrongly, instead set {number}{rewrite}"
         return advice
 
-    def _successor(self, field: str) -> str:
-        """Return a name for a field's new column that no field has had."""
-        name = f"{field}_2"
-        return self._successor(name) if (name,) in self._folder.names else name
-
     def _change(self, name: str, field: str, wanted: ColumnType) -> str:
-        fields = f"{{ {_quoted(field)} = {_quoted(self._successor(field))} }}"
+        fields = f"{{ {_quoted(field)} = {_quoted(successor(self._folder, field))} }}"
         return (
             f"For one column with all values, set {_setting(name, wanted)}, {rewrite_advice(self._sink)}. "
             f"Or continue in a new column, with a `rename` transform that has `fields = {fields}`"
@@ -186,10 +182,8 @@ class ColumnChoice:
             return written
         if not wanted.children and (both := self._merged(stored, written, path)):
             return both
-        kinds = {stored.kind, wanted.kind}
         takes_any = stored == JSON or (stored == TEXT and path in self._folder.mixed_text)
-        is_alike = len(kinds) == 1 or any(kinds <= each for each in _ALIKE)
-        if shape.is_known and wanted != JSON and not (takes_any or is_alike):
+        if shape.is_known and wanted != JSON and not (takes_any or are_alike(stored, wanted)):
             raise _ConflictError(path, stored, written)
         return stored
 
@@ -200,6 +194,17 @@ class ColumnChoice:
         integers = {at for at, part in parts_of(stored, path) if part.kind == "integer"}
         doubles = {at for at, part in parts_of(both, path) if part == DOUBLE}
         return None if integers & doubles & self._folder.large_integers else both
+
+
+def successor(folder: FolderColumns, field: str) -> str:
+    """Return a name for a field's new column that no field has had."""
+    name = f"{field}_2"
+    return successor(folder, name) if (name,) in folder.names else name
+
+
+def are_alike(one: ColumnType, other: ColumnType) -> bool:
+    kinds = {one.kind, other.kind}
+    return len(kinds) == 1 or any(kinds <= each for each in _ALIKE)
 
 
 def declarable(published: ColumnType) -> ColumnType:

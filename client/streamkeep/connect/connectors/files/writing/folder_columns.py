@@ -28,13 +28,16 @@ class FolderColumns:
     tables: dict[str, list[str]] = field(default_factory=dict)
     """The columns that each database table still has, in its order. Under "" are those of a surveyed file."""
     types: dict[str, ColumnType] = field(default_factory=dict)
-    """Parquet: the type that a reader gets for each column by merging all files."""
+    """The type that a reader gets for each column by merging all files. Text files have published ones."""
     mixed_text: set[FieldPath] = field(default_factory=set)
     """The text parts that already hold other types as text, or may, and so take any value."""
     large_integers: set[FieldPath] = field(default_factory=set)
     """The integer parts with a value that a double would round."""
     path_fields: set[str] = field(default_factory=set)
     """The fields in `partition_by` that some record has had."""
+    unrelated: set[FieldPath] = field(default_factory=set)
+    """A field in `partition_by`, followed by the path of one that is not its new name, since a record had
+    both with different values. After "" are the fields of surveyed files, which count for all."""
     record_types: set[str] = field(default_factory=set)
     """The first two names of record types, which are enough to tell that there are several."""
     sinks: set[str] = field(default_factory=set)
@@ -64,6 +67,7 @@ class FolderColumns:
             self.mixed_text,
             self.large_integers,
             self.path_fields,
+            self.unrelated,
             self.record_types,
             self.sinks,
             self.copies,
@@ -83,6 +87,7 @@ class FolderColumns:
             stored.mixed_text,
             stored.large_integers,
             stored.path_fields,
+            stored.unrelated,
             stored.record_types,
             stored.sinks,
             stored.copies,
@@ -98,6 +103,7 @@ class _Stored(msgspec.Struct):
     mixed_text: set[FieldPath]
     large_integers: set[FieldPath]
     path_fields: set[str]
+    unrelated: set[FieldPath]
     record_types: set[str]
     sinks: set[str]
     copies: dict[str, str]

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, compress, groupby
@@ -13,10 +12,12 @@ from typing import Any, NamedTuple
 from streamkeep.connect import Record, Refused, Rejected
 from streamkeep.connect.connectors.files.writing.column_choice import UNDECLARED, ColumnChoice
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.connect.connectors.files.writing.path_fields import PathField
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.rows import RECORD_TYPE, Rows, changes_of, chunks_of
 from streamkeep.connect.connectors.files.writing.table_renames import table_of
+from streamkeep.connect.connectors.files.writing.text_types import note_published
 from streamkeep.connect.records import headers_of, timestamps_of, values_of
 from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion, Converter
 from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, hinted_types
@@ -63,6 +64,9 @@ class Layout:
 
     file_format: str
     levels: Sequence[Level] = ()
+    optional_fields: Collection[str] = ()
+    has_literal_paths: bool = False
+    """Whether the paths are those of 0.8.0, to finish its write. It looked only at the value's own names."""
     declared: Mapping[str, ColumnType]
     metadata: bool
     has_schemas: bool = False
@@ -100,6 +104,11 @@ class _Flush:
         self._shapes: dict[Renaming, Shape] = {}
         self._hints: dict[str, ColumnType] = {}
         self._paths_use_metadata = any(level.field.startswith("_") for level in layout.levels)
+        self._watched = [
+            PathField(level, self._folder)
+            for level in layout.levels
+            if level.needs_field and not (layout.has_literal_paths or level.field in layout.optional_fields)
+        ]
 
     def contents(self) -> Contents:
         self._add_record_type()
@@ -118,6 +127,9 @@ class _Flush:
             checks |= self._choose_types(declared)
             types = {name: self._folder.types[name] for name in columns}
             columns = {name: Column(each, _EXACT.to(each)) for name, each in types.items()}
+        elif not self._layout.has_literal_paths:
+            for renaming in self._rows.renamings:
+                note_published(self._folder, renaming, declared, self._layout.file_format)
         self._check_values(checks, declared)
         folders = self._folders if self._layout.levels or not self._records else {"": self._records}
         return Contents(folders, columns | declared, self._rows, self._folder)
@@ -191,13 +203,19 @@ class _Flush:
             self._names |= dict.fromkeys(chain.from_iterable(rows))
 
     def _add_to_folders(self, start: int, records: Sequence[Record], rows: list[dict[str, Any]]) -> None:
-        records, levels = list(records), self._layout.levels
-        rows = list(map(self._path_fields, records, rows))
+        records, levels, names = list(records), self._layout.levels, self._folder
+        if self._layout.has_literal_paths:
+            levels, names = list(map(Level.literal, levels)), FolderColumns()
+            rows = [decode_object(each.value or b"{}") for each in records]
+        else:
+            rows = list(map(self._path_fields, records, rows))
         if self._paths_use_metadata:
             rows = self._rows.with_metadata(records, rows)
+        for watched in self._watched:
+            watched.add(records, rows)
         for index, (record, row) in enumerate(zip(records, rows, strict=True), start):
             try:
-                self._folders[folder_of(levels, row, record.timestamp_ms, self._folder)].append(record)
+                self._folders[folder_of(levels, row, record.timestamp_ms, names)].append(record)
             except ValueError as error:
                 self._rejected[str(error)].append(index)
 
@@ -210,27 +228,16 @@ class _Flush:
         return fields
 
     def _check_path_fields(self) -> None:
-        """Refuse a field that neither a record nor a schema has had, since all rows would go astray."""
-        folder = self._folder
-        for level in self._layout.levels if any(values_of(self._records)) else ():
-            is_expected = level.field in folder.path_fields or level.field in self._layout.declared
-            paths = map(folder.column_path, level.paths)
-            if level.needs_field and not is_expected and folder.names.keys().isdisjoint(paths):
-                example = "timestamp" if level.is_time else "text"
-                raise Refused(
-                    f"partition_by: no record has had the field {level.field!r}. Correct its name. If it is "
-                    "only rare, declare it with its type, as in "
-                    f'`columns = {{ {json.dumps(level.field, ensure_ascii=False)} = "{example}" }}`'
-                )
+        for watched in self._watched if any(values_of(self._records)) else ():
+            watched.check()
 
     # --- columns ---
 
     def _declared(self) -> dict[str, Column]:
         """Return the declared columns, under the folder's names for their fields."""
         layout, columns = self._layout, {}
-        nested = {level.field for level in layout.levels if len(level.paths) > 1} - self._names.keys()
         for name, column_type in layout.declared.items():
-            if name not in nested and name not in self._rows.metadata:
+            if name not in self._rows.metadata:
                 time_format = format_of(layout.time_formats, name)
                 conversion = Conversion("declared", time_format, truncates_times=True, counts_months=True)
                 columns[self._folder.column_path((name,))[0]] = Column(

@@ -7,6 +7,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Sequence
+from copy import copy
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -20,7 +21,7 @@ from streamkeep_common.settings.moments import TimeError
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
 _NULL = "__HIVE_DEFAULT_PARTITION__"
-_ABSENT = object()
+ABSENT = object()
 _MAX_RECOVERIES = 128
 """More forced recoveries than a cluster has producer ids for."""
 _MAX_SEGMENT = 255
@@ -39,7 +40,6 @@ class Level:
             raise ValueError(f"partition_by: {text!r} is not a field, a unit of time, or like day(field)")
         self._unit: str | None = found[1] if found else None
         self.field: str = found[2] if found else text
-        self.is_time = bool(found)
         self.needs_field = bool(found) or text not in _ISO_LENGTHS
         """Whether the level makes no sense for records without its field."""
         self.paths: list[FieldPath] = list(dict.fromkeys([(self.field,), tuple(self.field.split("."))]))
@@ -47,22 +47,26 @@ class Level:
         self._time_format = format_of(time_formats, self.field)
         self._name = quote(f"{found[2]}_{found[1]}" if found else text, safe="")
 
+    def literal(self) -> Level:
+        """Return a level like this one that follows no dots."""
+        level = copy(self)
+        level.paths = self.paths[:1]
+        return level
+
     def segment(self, row: dict[str, Any], timestamp_ms: int | None, folder: FolderColumns) -> str:
         """Return the name of the row's folder at this level of `partition_by`, as `name=value`.
 
         A time level such as `day` normally uses the record's timestamp. If the row has its own field named
         `day`, that field is used instead. Query engines read `day=...` in a path as the column `day`, so the
-        two must agree. The row has the names of `folder`, in which it is noted that the field was found.
+        two must agree. The row has the names of `folder`.
         """
-        unit, value = self._unit, _ABSENT
+        unit, value = self._unit, ABSENT
         for path in self.paths:
-            if (value := _value_at(row, folder.column_path(path))) is not _ABSENT:
+            if (value := value_at(row, folder.column_path(path))) is not ABSENT:
                 break
-        if value is _ABSENT and not self.needs_field:
+        if value is ABSENT and not self.needs_field:
             return f"{self._name}={time_of_ms(timestamp_ms).isoformat()[: _ISO_LENGTHS[self.field]]}"
-        if value is not _ABSENT and self.needs_field:
-            folder.path_fields.add(self.field)
-        if value is None or value is _ABSENT:
+        if value is None or value is ABSENT:
             return f"{self._name}={_NULL}"
         try:
             text = (
@@ -75,9 +79,9 @@ class Level:
         return f"{self._name}={quote(text, safe='')}"
 
 
-def _value_at(value: Any, path: FieldPath) -> Any:
+def value_at(value: Any, path: FieldPath) -> Any:
     for name in path:
-        value = value.get(name, _ABSENT) if isinstance(value, dict) else _ABSENT
+        value = value.get(name, ABSENT) if isinstance(value, dict) else ABSENT
     return value
 
 

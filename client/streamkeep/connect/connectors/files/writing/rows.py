@@ -103,6 +103,11 @@ class Rows:
             self._renamings[key] = Renaming(self._folder, published, changes_of(record))
         return self._renamings[key]
 
+    @property
+    def renamings(self) -> Iterable[Renaming]:
+        """Those of the records that have been decoded so far."""
+        return self._renamings.values()
+
     def rows(self, records: Sequence[Record]) -> Iterator[dict[str, Any]]:
         """Yield each record's fields and metadata as JSON values."""
         for _, chunk in chunks_of(records):

@@ -41,6 +41,7 @@ async def survey(destination: Destination, topic: str, file_format: str, context
         for types, large in await asyncio.gather(*reads):
             conflicts.update(_add_file(columns, types, has_types=file_format == "parquet"))
             columns.large_integers.update((name,) for name in large)
+    columns.unrelated.update(("", *path) for path in columns.names)
     for name, column_type in columns.types.items():
         columns.mixed_text.update(path for path, part in parts_of(column_type, (name,)) if part == TEXT)
     if conflicts:
