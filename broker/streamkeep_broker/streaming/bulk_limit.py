@@ -3,7 +3,8 @@
 A small write waits behind all the bulk data in flight, at each of its steps on each replica. No fixed limit
 on that data would do, because a slow disk or a long round trip needs much of it for the full rate. The limit
 therefore follows the event loop: it falls while the loop is busy, where more data only forms a queue, and
-rises while the loop has time to spare. This module performs no I/O.
+rises while the loop has time to spare. Other work can fill the loop too, so each stream also keeps what its
+`FullRate` needs. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -12,12 +13,13 @@ import math
 from collections import deque
 from collections.abc import Callable
 
+from streamkeep_broker.streaming.full_rate import FullRate
 from streamkeep_broker.streaming.turns import REMEMBERED_S, SMALL_BYTES
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.seams import Clock
 
 BUSY_SHARE = 0.8
-"""How busy the event loop is kept. Roughly this share of the bulk rate therefore remains."""
+"""How busy the event loop is kept."""
 SAMPLE_S = 0.02
 """How often that share is measured."""
 DOUBLING_SHARE = 0.2
@@ -64,18 +66,22 @@ class InFlight:
     stuck partition, and is in nobody's way.
     """
 
-    __slots__ = ("_bulk_at_s", "_limit", "_requests", "size_bytes")
+    __slots__ = ("_bulk_at_s", "_full_rate", "_limit", "_requests", "size_bytes")
 
     def __init__(self, limit: BulkLimit) -> None:
         self.size_bytes = 0
         self._limit = limit
+        self._full_rate = FullRate()
         self._requests: deque[tuple[float, int]] = deque()
         self._bulk_at_s = -math.inf
 
-    @property
     def must_give_way(self) -> bool:
-        """Whether the stream's next request should wait."""
-        return self.size_bytes >= MIN_BYTES and self._limit.holds_back(self)
+        """Return whether the stream's next request should wait, and note it if so."""
+        is_over_limit = self.size_bytes >= MIN_BYTES and self._limit.holds_back(self)
+        if not is_over_limit or self.size_bytes < self._full_rate.needed_bytes:
+            return False
+        self._full_rate.held_back()
+        return True
 
     def appended(self, arrived_s: float, size_bytes: int) -> None:
         """Count a request. The odd small one of a bulk producer is no small write."""
@@ -86,7 +92,14 @@ class InFlight:
         elif arrived_s - self._bulk_at_s >= REMEMBERED_S:
             self._limit.small_writer, self._limit.small_write_at_s = self, arrived_s
 
-    def answered(self, arrived_s: float) -> None:
+    def answered(self, arrived_s: float, now_s: float) -> None:
         """Stop counting the request that arrived at this time, and all earlier ones."""
-        while self._requests and self._requests[0][0] <= arrived_s:
-            self.size_bytes -= self._requests.popleft()[1]
+        requests = self._requests
+        if requests and (oldest_s := requests[0][0]) <= arrived_s:
+            size_bytes, byte_seconds = 0, 0.0
+            while requests and requests[0][0] <= arrived_s:
+                each_arrived_s, each_bytes = requests.popleft()
+                size_bytes += each_bytes
+                byte_seconds += each_bytes * (now_s - each_arrived_s)
+            self.size_bytes -= size_bytes
+            self._full_rate.answered(now_s, oldest_s, size_bytes, byte_seconds / size_bytes)

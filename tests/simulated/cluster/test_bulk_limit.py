@@ -1,6 +1,7 @@
-"""A bulk producer gives way to other clients' small writes, but only while that leaves its broker busy."""
+"""A bulk producer gives way to other clients' small writes, but keeps most of its rate."""
 
 import asyncio
+import math
 from collections import deque
 from itertools import cycle
 
@@ -11,12 +12,8 @@ from streamkeep.producer import sender
 from streamkeep_broker.kafka.wire.records import PRODUCE
 from streamkeep_broker.replication.pushing import push_session
 from streamkeep_broker.services.produce import GIVE_WAY_S
-from streamkeep_broker.streaming import bulk_limit
-from streamkeep_broker.streaming.bulk_limit import BUSY_SHARE, MAX_BYTES, SAMPLE_S, BulkLimit, InFlight
-from streamkeep_broker.streaming.turns import REMEMBERED_S
-from streamkeep_common.limits import MIB
+from streamkeep_broker.streaming import bulk_limit, full_rate
 from streamkeep_common.tasks import cancel_and_wait
-from tests.support.clock import ManualClock
 from tests.support.kafka.batches import kafka_batch, produce_request
 from tests.support.kafka.simulated import run_kafka_world
 
@@ -28,50 +25,6 @@ FULL_RATE = IN_FLIGHT / ROUND_TRIP_S
 """Requests a second. Disks and the client's own round trip take a little of that."""
 
 both_protocols = pytest.mark.parametrize("protocol", ["native", "kafka"])
-
-
-class Loop:
-    """An event loop with one stream of bulk data, and one of small writes."""
-
-    def __init__(self):
-        self.clock, self.busy_s = ManualClock(), 0.0
-        limit = BulkLimit(self.clock, lambda: self.busy_s)
-        self.bulk, self.small = InFlight(limit), InFlight(limit)
-
-    def run(self, seconds, *, busy_share, writer):
-        """Return whether the bulk stream must give way after this time."""
-        for _ in range(round(seconds / SAMPLE_S)):
-            self.clock.now_s += 1.01 * SAMPLE_S
-            self.busy_s += busy_share * 1.01 * SAMPLE_S
-            if writer is not None:
-                writer.appended(self.clock.now_s, 100)
-            gives_way = self.bulk.must_give_way
-        return gives_way
-
-
-def test_the_limit_follows_the_loop_and_ends_with_the_small_writes():
-    loop = Loop()
-    loop.bulk.appended(loop.clock.now_s, MIB)
-    assert not loop.run(5, busy_share=BUSY_SHARE - 0.01, writer=loop.small)
-    assert loop.run(0.2, busy_share=1, writer=loop.small)
-    assert not loop.run(SAMPLE_S, busy_share=0.1, writer=loop.small)
-    assert loop.run(0.2, busy_share=1, writer=loop.small)
-    assert not loop.run(REMEMBERED_S, busy_share=1, writer=None)
-
-
-def test_a_broker_with_time_to_spare_limits_no_amount():
-    loop = Loop()
-    loop.bulk.appended(loop.clock.now_s, 10 * MAX_BYTES)
-    assert not loop.run(1, busy_share=0.5, writer=loop.small)
-
-
-def test_bulk_producers_give_way_neither_to_their_own_small_requests_nor_to_each_other():
-    loop = Loop()
-    loop.bulk.appended(loop.clock.now_s, 100)
-    loop.bulk.appended(loop.clock.now_s, MIB)
-    assert not loop.run(0.5, busy_share=1, writer=loop.bulk)
-    loop.small.appended(loop.clock.now_s, MIB)
-    assert not loop.run(0.5, busy_share=1, writer=loop.small)
 
 
 class Story:
@@ -104,9 +57,10 @@ class Story:
         """Let other work fill the leader's event loop."""
         self.world.broker._bulk_limit._busy_s = asyncio.get_running_loop().time
 
-    def charge(self, request_s):
-        """Let each of the bulk producer's requests take this much of the leader's time."""
-        self.world.broker._bulk_limit._busy_s = lambda: self.acknowledged * request_s
+    def charge(self, request_s, other_share=0):
+        """Let each bulk request take this much of the leader's time, and other work this share."""
+        time_s = asyncio.get_running_loop().time
+        self.world.broker._bulk_limit._busy_s = lambda: self.acknowledged * request_s + other_share * time_s()
 
     def trickle(self):
         async def write():
@@ -169,7 +123,15 @@ def play(monkeypatch):
     return run
 
 
+@pytest.fixture
+def needs_nothing(monkeypatch):
+    """Treat all data in flight as a queue. None forms here, because simulated work takes no time."""
+    monkeypatch.setattr(full_rate, "KEPT_SHARE", 0)
+    monkeypatch.setattr(full_rate, "USEFUL_SHARE", math.inf)
+
+
 @both_protocols
+@pytest.mark.usefixtures("needs_nothing")
 def test_a_busy_broker_holds_a_bulk_producer_back_only_beside_small_writes(play, protocol):
     async def events(story):
         story.keep_busy()
@@ -183,15 +145,15 @@ def test_a_busy_broker_holds_a_bulk_producer_back_only_beside_small_writes(play,
 
 
 @both_protocols
-@pytest.mark.parametrize(("busy_share", "kept"), [(0.5, 0.9), (1.0, 0.7)])
+@pytest.mark.parametrize(("busy_share", "other_share", "kept"), [(0.5, 0, 0.9), (1, 0, 0.8), (0.2, 0.8, 0.8)])
 def test_a_trickle_leaves_a_producer_most_of_its_rate_over_a_long_round_trip(
-    play, protocol, busy_share, kept
+    play, protocol, busy_share, other_share, kept
 ):
     async def events(story):
         story.produce(HEALTHY)
         alone = await story.rate()
         assert alone > 0.7 * FULL_RATE
-        story.charge(busy_share / alone)
+        story.charge(busy_share / alone, other_share)
         story.trickle()
         assert await story.rate() > kept * alone
 
@@ -211,6 +173,7 @@ def test_a_slow_partition_does_not_stall_a_producer_that_gives_way(play, protoco
     play(protocol, events)
 
 
+@pytest.mark.usefixtures("needs_nothing")
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_a_stuck_partition_does_not_stall_the_others(play, is_busy):
     """Kafka's protocol answers in order, so there a stuck partition stalls its connection in any case."""
@@ -220,6 +183,7 @@ def test_a_stuck_partition_does_not_stall_the_others(play, is_busy):
             story.keep_busy()
         story.trickle()
         story.produce(HEALTHY)
+        await story.world.sleep(full_rate.PERIOD_S)  # The producer is free until its rate has been measured.
         before = await story.rate()
         story.world.fabric.cut_both("broker-1", "broker-3")
         story.produce([("slow", 0)])
