@@ -140,8 +140,9 @@ class SourceWatch:
                     f"migration or `connect recopy`, and step '{step.name}' would count its rows again",
                     "To count each row once, use app.table(...).group_by(...).agg(...). To drop copied rows, "
                     'begin with .records().filter(lambda it: ("op", b"r") not in it.headers)'
-                    ".map(lambda it: it.value). If this copy only resumes an interrupted first one, "
-                    f"{how_to_accept(token)}.",
+                    ".map(lambda it: it.value), but not after a TRUNCATE, a changed key or a custom "
+                    "transform, where the copy can also stand for unsent changes. If this copy only "
+                    f"resumes an interrupted first one, {how_to_accept(token)}.",
                     step.declared_at,
                 )
                 for step in self._counting[partition.topic]
