@@ -13,7 +13,7 @@ from streamkeep_broker.log.directories.shard_directories import check_no_shard_i
 from streamkeep_broker.memory import needed_bytes
 from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.limits import MIB
-from streamkeep_common.platforms import open_file_limit, thread_busy_s
+from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.record_network import RecordNetwork, RecordPort
 from streamkeep_common.seams import Network
 from streamkeep_common.seams.real.disk import RealDisk
@@ -52,8 +52,7 @@ def _run_shards(settings: BrokerSettings) -> None:
 def _broker(settings: BrokerSettings, **seams: Any) -> Broker:
     settings = _leave_descriptors(settings)
     _check_memory(settings, memory_limit_bytes())
-    heavy_work = HeavyProcess(settings.compaction_rate_bytes)
-    return Broker(settings, heavy_work=heavy_work, busy_s=thread_busy_s, **seams)
+    return Broker(settings, heavy_work=HeavyProcess(settings.compaction_rate_bytes), **seams)
 
 
 def _wires(settings: BrokerSettings, tls: TlsContexts | None) -> Network:

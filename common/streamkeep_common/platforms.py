@@ -12,7 +12,6 @@ import queue
 import signal
 import sys
 import threading
-import time
 from _queue import SimpleQueue
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -33,7 +32,6 @@ IS_LINUX: Final = sys.platform == "linux"
 EUCLEAN: Final[int] = getattr(errno, "EUCLEAN", errno.EIO)
 """How some of Linux's file systems report their own corruption."""
 
-_SCHEDULER_STATISTICS = Path("/proc/thread-self/schedstat")
 _MACOS_MAX_OPEN_FILES = 10_240
 _WINDOWS_MAX_OPEN_FILES = 8_192
 
@@ -48,15 +46,6 @@ def at_fork(**hooks: Callable[[], object]) -> None:
     """Like `os.register_at_fork`. Does nothing on a system without fork."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(**hooks)
-
-
-def thread_busy_s() -> float:
-    """Return for how long this thread has run or, where Linux reports that, has waited for a core."""
-    try:
-        _, waited_ns, _ = _SCHEDULER_STATISTICS.read_bytes().split()
-    except OSError:
-        return time.thread_time()
-    return time.thread_time() + int(waited_ns) / 1e9
 
 
 def has_gevent_threads() -> bool:

@@ -37,8 +37,7 @@ from tests.support.kafka.java import KAFKA
 HISTORY = 1_200_000
 INTERVAL_S = 0.005
 SETTLE_S = 0.3
-LEAD_IN_S = 2.0
-"""Long enough for the brokers to measure a bulk producer's full rate."""
+LEAD_IN_S = 0.5
 WARM_UP_S = {"java": 6.0, "history": 0.5, "sdk": 0.5, "librdkafka": 0.5}
 
 _topic_numbers = count()

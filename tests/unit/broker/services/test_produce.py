@@ -10,7 +10,6 @@ from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services import produce
 from streamkeep_broker.services.budget import MAX_DELAY_S, MIN_WINDOW
 from streamkeep_broker.streaming import turns
-from streamkeep_broker.streaming.bulk_limit import BulkLimit
 from streamkeep_common.access.throttling import Throttling
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.records import Codec
@@ -180,7 +179,6 @@ def service_on(clock: ManualClock) -> produce.ProduceService:
         budget=mock.Mock(),
         clock=clock,
         turns=turns.Turns(clock),
-        bulk_limit=BulkLimit(clock, float),
         unconfirmed=lambda: False,
         flush_delay_s=lambda: 0.0,
         observer=mock.Mock(),
