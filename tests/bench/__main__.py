@@ -4,6 +4,9 @@ Three nodes of each with three replicas, or one node of each. Both systems run a
 rounds are interleaved (Kafka, Streamkeep, Kafka, ...), the first round of each warms caches and the JVM's
 compiler and is dropped, and the median of the others counts, for both alike. Durability differs in Kafka's
 favour: its acknowledgement means the page caches of all replicas in sync, ours their disks.
+
+The cores that Kafka keeps busy are printed too. A peer that uses less than half a core at full speed is
+flagged, because a setting may be holding it back.
 """
 
 from __future__ import annotations

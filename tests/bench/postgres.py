@@ -1,4 +1,9 @@
-"""PostgreSQL to a topic on three replicas and on to a consumer, beside pg_recvlogical; and the sql sink."""
+"""PostgreSQL to a topic on three replicas and on to a consumer, beside pg_recvlogical; and the sql sink.
+
+Streams are timed from the first insert to the last row consumed, and their writer does not wait for fsync.
+A row waits for the previous Streamkeep transaction to commit and then for its own, each of which also writes
+the source's offset to a second partition.
+"""
 
 import asyncio
 import statistics

@@ -4,6 +4,9 @@ Three real brokers, a coordinator and the SDK run in one process, in virtual tim
 is compared with that of another commit on this Python. The kernel, gRPC, cold caches and the garbage
 collector are not counted, so watch the system calls too (a reading of the clock may count as one), and
 confirm a gain with `make bench ONLY=lockstep`. It needs Linux, valgrind and cc.
+
+A request carries 1 or 16 batches of one record, which gives the cost of a round and of each batch. A figure
+is the cheapest of three blocks of four rounds, which leaves out most heartbeats.
 """
 
 import argparse

@@ -2,6 +2,8 @@
 
 The source cluster and its clients are in one network namespace, and the link and its destination in another.
 Runs without delay go through the same relay.
+
+Throughput is the mean of two copies of 4 s, after a warm-up. Lag is sampled every 10 ms for 15 s.
 """
 
 import argparse

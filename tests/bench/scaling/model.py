@@ -3,6 +3,9 @@
 Messages, flushes and Python calls are counted, so a busy machine changes no figure. The rates are modelled:
 cores.py has the assumptions. gRPC, TLS, checkpoints, garbage collection, and shared disks and caches are left
 out. `make bench ONLY=shards` runs the same load on real processes.
+
+The brokers are shards of three machines. Every three get a topic with 96 partitions and three replicas, a
+consumer and four producers. For each broker, 64 callers await one 500-byte record after the other.
 """
 
 import argparse

@@ -4,6 +4,10 @@ The job decodes flights from JSON, keeps those more than 15 minutes late, and co
 The records are keyed by carrier, in one partition. Each measurement is a process of its own, rounds are
 interleaved, and the median counts. The brokers' processor time is counted for nobody. The last release's
 SDK runs the same modes against the same brokers.
+
+Bytewax gets whole batches, Quix Streams decodes with msgspec, and Faust runs on uvloop with a larger buffer.
+Streamkeep is timed over all of `run`, and Quix Streams and Faust over their first 200,000 records. Both of
+Streamkeep's guarantees commit state in a transaction, which is why they cost about the same.
 """
 
 import argparse
