@@ -15,13 +15,17 @@ BOTH = pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True
 POSTGRESQL = pytest.mark.parametrize("target", ["postgresql"], indirect=True)
 
 
-async def copy(delivery, types, *values, first=0):
+async def send(delivery, types, *values, first=0):
     delivery.config |= {"auto_create": True, "key": ["id"]}
     headers = {"streamkeep.types": f"id=integer,v={types}"} if types else {}
     async with Producer(delivery.cluster.bootstrap) as producer:
         for number, value in enumerate(values, first):
             row = json.dumps({"id": number, "v": value}).encode()
             await producer.send(delivery.topic, row, key=b"%d" % number, headers=headers)
+
+
+async def copy(delivery, types, *values, first=0):
+    await send(delivery, types, *values, first=first)
     await testing.run_once(delivery.cluster.bootstrap, delivery.definition)
 
 
@@ -144,3 +148,35 @@ async def test_values_that_cannot_be_converted_stay_in_a_column_of_their_own(del
     target.sql(re.search("ALTER TABLE .*?;", str(stop.value))[0])
     await copy(delivery, "date")
     assert target.sql("select v_2, v::text from items order by id") == [(9, None), (None, "2024-03-25")]
+
+
+@POSTGRESQL
+@pytest.mark.parametrize("has_table", [False, True])
+@pytest.mark.parametrize(
+    ("before", "after", "rows"),
+    [
+        (("integer", 9), ("text", "a"), [{"v_2": 9}, {"v": "a"}]),
+        (("integer", 2**64), ("integer", 1), [{"v": 2**64}, {"v": 1}]),
+    ],
+)
+async def test_advice_works_for_a_column_that_the_same_batch_adds(
+    delivery, target, has_table, *, before, after, rows
+):
+    if has_table:
+        target.sql("create table items (id bigint primary key)")
+    await send(delivery, *before)
+    with pytest.raises(Refused, match="ALTER TABLE") as stop:
+        await copy(delivery, *after, first=1)
+    target.sql(re.findall("ALTER TABLE .*?;", str(stop.value))[-1])
+    await copy(delivery, "")
+    found = target.sql("select jsonb_strip_nulls(to_jsonb(items) - 'id') from items order by id")
+    assert [each for (each,) in found] == rows
+
+
+@POSTGRESQL
+async def test_a_record_without_a_key_gives_no_column_its_type(delivery, target):
+    delivery.keep_dead_letters()
+    target.sql("create table items (id bigint primary key)")
+    await delivery.send((None, {"v": "junk"}))
+    await copy(delivery, "", 9)
+    assert delivery.rows() == [(0, 9)]

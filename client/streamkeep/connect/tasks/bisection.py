@@ -31,6 +31,8 @@ class Bisector:
 
     A call that is too slow is bisected too, but no record is blamed for it. So is one that has more records
     than `allows` accepts.
+
+    With `writes_up_to_bad`, the records before a bad one are passed on their own before it is rejected.
     """
 
     def __init__(
@@ -39,7 +41,10 @@ class Bisector:
         reject: Callable[[Mapping[int, Exception]], Awaitable[None]],
         recover: Callable[[int], Awaitable[None]],
         allows: Callable[[int], bool] = lambda _records: True,
+        *,
+        writes_up_to_bad: bool = False,
     ) -> None:
+        self._writes_up_to_bad = writes_up_to_bad
         self._allows = allows
         self._call = call
         self._reject = reject
@@ -57,9 +62,13 @@ class Bisector:
             blamed = _rejected_offsets(error, records) or ([] if _can_split(records) else _offsets(records))
             if not blamed:
                 break
+            if self._writes_up_to_bad and blamed[0] != records[0].offset:
+                return await self._call_split(span, records, blamed[0])
             records = await self._without(records, blamed, error)
         offsets = _offsets(records)
-        middle = offsets[len(offsets) // 2]
+        return await self._call_split(span, records, offsets[len(offsets) // 2])
+
+    async def _call_split(self, span: Range, records: Sequence[Record], middle: int) -> Sequence[Record]:
         cut = bisect_left(records, middle, key=offset_of)
         first = await self.call_in_parts(span._replace(end=middle), records[:cut])
         return [*first, *await self.call_in_parts(span._replace(start=middle), records[cut:])]

@@ -82,7 +82,10 @@ class SinkWriter:
         self.written_end, self.is_encoding_refused = span.start, False
         records, bad = await self._transformed(originals)
         await self._send_to_dead_letters(bad)
-        bisector = Bisector(self._call, partial(self._reject, originals), self._recover, self._limit.allows)
+        # An error's advice is for the rejected record and the later ones, so the task stops just there.
+        stops = isinstance(self.sink, TransactionalSink) and not self._factory.definition.dead_letters
+        reject = partial(self._reject, originals)
+        bisector = Bisector(self._call, reject, self._recover, self._limit.allows, writes_up_to_bad=stops)
         if not isinstance(self.sink, PlannedSink):
             records = await bisector.call_in_parts(span, records)
         elif records := await bisector.call_whole(span, records):

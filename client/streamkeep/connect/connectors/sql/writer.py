@@ -186,11 +186,15 @@ class Writer:
         self.admit(topics)  # Only now are the names known that a custom transform gives.
         with self._engine.connect() as connection:
             # Tables are created and altered in a separate transaction, because DDL commits in some databases.
-            with connection.begin():
-                plans = [
-                    self._plan(connection, name, records)
-                    for name in sorted(set(map(self._settings.table_of, topics)))
-                ]
+            with connection.begin() as changes:
+                names = sorted(set(map(self._settings.table_of, topics)))
+                try:
+                    plans = [self._plan(connection, name, records) for name in names]
+                except Rejected as error:
+                    # A bad record leaves no column behind, unless the user is told to alter one.
+                    if "ALTER TABLE" in str(error):
+                        changes.commit()
+                    raise
             hint = binary_key_hint(record.key for record in records if record.value is None)
             with rejecting_bad_rows(hint), connection.begin():
                 self._offsets.advance(connection, span)
