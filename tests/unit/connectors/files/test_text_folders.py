@@ -16,7 +16,6 @@ REGISTRY = {"schema_registry": "http://registry.invalid"}
     [
         ("csv", 100, "9 kg", ("integer", "text")),
         ("jsonl", True, 5, ("boolean", "integer")),
-        ("jsonl", 100, "9.99", ("integer", "decimal(9,2)")),
         ("jsonl", "a", "YQ==", ("text", "binary")),
         ("jsonl", [{"a": 1}], [{"a": "x"}], ("list<struct<a: integer>>", "list<struct<a: text>>")),
     ],
@@ -38,7 +37,7 @@ async def test_another_published_type_stops_the_sink(lake, file_format, first, s
 
 @pytest.mark.parametrize(
     ("file_format", "wider", "value"),
-    [("jsonl", "double", 2.5), ("csv", "double", 2.5), ("csv", "decimal", "2.5")],
+    [(each, *wider) for each in ("jsonl", "csv") for wider in (("double", 2.5), ("decimal", "2.5"))],
 )
 async def test_a_number_widens(lake, file_format, wider, value):
     lake.settings = {"format": file_format, **REGISTRY}

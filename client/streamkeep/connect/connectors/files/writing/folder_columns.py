@@ -46,6 +46,10 @@ class FolderColumns:
     """The latest copy of each database table, by `PARTITION/TABLE`. It is "" for rows of no known copy."""
     has_changes: bool = False
     """Whether a database table's update or deletion has been written with its key."""
+    has_earlier_files: bool = False
+    """Whether the folder had files before it had a catalog."""
+    numbers: set[FieldPath] = field(default_factory=set)
+    """JSON Lines: the parts whose decimals are numbers. With earlier files, all others are strings."""
 
     def draft(self) -> FolderColumns:
         """Return a copy for a flush to change."""
@@ -72,6 +76,8 @@ class FolderColumns:
             self.sinks,
             self.copies,
             self.has_changes,
+            self.has_earlier_files,
+            self.numbers,
         )
         return msgspec.json.encode(stored)
 
@@ -92,6 +98,8 @@ class FolderColumns:
             stored.sinks,
             stored.copies,
             stored.has_changes,
+            stored.has_earlier_files,
+            stored.numbers,
         )
 
 
@@ -108,6 +116,8 @@ class _Stored(msgspec.Struct):
     sinks: set[str]
     copies: dict[str, str]
     has_changes: bool
+    has_earlier_files: bool
+    numbers: set[FieldPath]
 
 
 def with_nulls(column_type: ColumnType) -> ColumnType:

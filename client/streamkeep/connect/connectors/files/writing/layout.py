@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from streamkeep.connect import Record, Refused, Rejected
 from streamkeep.connect.connectors.files.writing.column_choice import UNDECLARED, ColumnChoice
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.connect.connectors.files.writing.json_decimals import JsonDecimals, publishes_decimals
 from streamkeep.connect.connectors.files.writing.path_fields import PathField
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
@@ -77,8 +78,12 @@ class Layout:
         """Return whether fields get the folder's names. In text files, only those with a schema do."""
         return self.file_format == "parquet" or self.has_schemas or any(map(table_of, records))
 
+    def has_json_decimals(self, records: Sequence[Record]) -> bool:
+        return self.file_format == "jsonl" and publishes_decimals(records)
+
     def needs_catalog(self, records: Sequence[Record]) -> bool:
-        return self.keeps_names(records) or any(level.needs_field for level in self.levels)
+        has_path_fields = any(level.needs_field for level in self.levels)
+        return has_path_fields or self.keeps_names(records) or self.has_json_decimals(records)
 
     def arrange(self, records: Sequence[Record], folder: FolderColumns, sink: str) -> Contents:
         """Group the records by output folder, and choose columns that merge with those of `folder`.
@@ -96,7 +101,12 @@ class _Flush:
         self._before, self._folder = folder, folder.draft()
         self._choice = ColumnChoice(self._folder, layout.default_decimal, sink)
         self._rows = Rows(
-            self._folder if layout.keeps_names(records) else None, layout.declared, metadata=layout.metadata
+            self._folder if layout.keeps_names(records) else None,
+            layout.declared,
+            metadata=layout.metadata,
+            decimals=JsonDecimals(self._folder, layout.declared)
+            if layout.has_json_decimals(records)
+            else None,
         )
         self._folders: defaultdict[str, list[Record]] = defaultdict(list)
         self._rejected: defaultdict[str, list[int]] = defaultdict(list)
@@ -171,6 +181,7 @@ class _Flush:
         try:
             rows = self._rows.fields(records)
             self._check(records, rows)
+            self._rows.with_numbers(records, rows)
         except ValueError as error:
             if not (half := len(records) // 2):
                 self._rejected[str(error)].append(start)

@@ -12,12 +12,14 @@ from typing import Any
 
 from streamkeep.connect import Record
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.connect.connectors.files.writing.json_decimals import JsonDecimals
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.table_renames import follow_table, table_of
 from streamkeep.connect.records import (
     ColumnarRecords,
     DecodedRecord,
     JsonKey,
+    headers_of,
     keys_of,
     offsets_of,
     partitions_of,
@@ -48,11 +50,19 @@ METADATA = {
 class Rows:
     """Without a `folder`, fields keep their names. `metadata` says whether rows get the metadata columns."""
 
-    def __init__(self, folder: FolderColumns | None, declared: Collection[str], *, metadata: bool) -> None:
+    def __init__(
+        self,
+        folder: FolderColumns | None,
+        declared: Collection[str],
+        *,
+        metadata: bool,
+        decimals: JsonDecimals | None = None,
+    ) -> None:
         self.metadata: dict[str, ColumnType] = dict(METADATA) if metadata else {}
         """The columns that are added to the records' fields."""
         self._folder = folder
         self._declared = declared
+        self._decimals = decimals
         self._takes_tombstones = metadata
         self._renamings: dict[object, Renaming] = {}
 
@@ -111,7 +121,20 @@ class Rows:
     def rows(self, records: Sequence[Record]) -> Iterator[dict[str, Any]]:
         """Yield each record's fields and metadata as JSON values."""
         for _, chunk in chunks_of(records):
-            yield from self.with_metadata(chunk, self.fields(chunk))
+            yield from self.with_metadata(chunk, self.with_numbers(chunk, self.fields(chunk)))
+
+    def with_numbers(self, records: Sequence[Record], rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return the records' rows with decimals as their files have them. Raises ValueError."""
+        if self._decimals is None:
+            return rows
+        rows, headers = list(rows), headers_of(records)
+        runs = self.runs(records) if self._folder else runs_of(map(published_types, headers))
+        for run in (each for each in runs if any(rows[each])):
+            first = records[run.start]
+            published = self.renaming(first).published if self._folder else published_types(first.headers)
+            if published:
+                rows[run] = self._decimals.as_numbers(rows[run], published)
+        return rows
 
     def with_metadata(self, records: Sequence[Record], rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return copies of the records' rows that also have the metadata columns."""

@@ -14,6 +14,7 @@ from streamkeep.connect.connectors.files.writing.folder_columns import FolderCol
 from streamkeep.connect.connectors.files.writing.merging import merged
 from streamkeep.connect.errors import rewrite_advice
 from streamkeep.datatypes.declarations import ANY, TEXT, ColumnType
+from streamkeep.datatypes.field_changes import FieldPath
 from streamkeep.datatypes.inference import type_of
 from streamkeep.datatypes.values import decode_object
 from streamkeep_common.limits import KIB, MIB
@@ -35,12 +36,16 @@ async def survey(destination: Destination, topic: str, file_format: str, context
     files = sorted(each for each in await destination.files_below(topic, f".{file_format}") if each.size)
     older, newest = files[:-_NEWEST_FILES], files[-_NEWEST_FILES:]
     sample = [*older[:: len(older) // _OLDER_FILES + 1], *newest]
-    columns, conflicts = FolderColumns(), set[str]()
+    columns, conflicts = FolderColumns(has_earlier_files=bool(files)), set[str]()
+    seen: set[tuple[str, ColumnType]] = set()
     for start in range(0, len(sample), _PARALLEL_READS):
         reads = (_columns_of(destination, it, file_format) for it in sample[start : start + _PARALLEL_READS])
         for types, large in await asyncio.gather(*reads):
             conflicts.update(_add_file(columns, types, has_types=file_format == "parquet"))
             columns.large_integers.update((name,) for name in large)
+            if file_format == "jsonl":
+                seen.update(types.items())
+    columns.numbers = _numbers_among(seen)
     columns.unrelated.update(("", *path) for path in columns.names)
     for name, column_type in columns.types.items():
         columns.mixed_text.update(path for path, part in parts_of(column_type, (name,)) if part == TEXT)
@@ -53,6 +58,13 @@ async def survey(destination: Destination, topic: str, file_format: str, context
             f"declare it in `columns`, {rewrite_advice(context.name)}",
         )
     return columns
+
+
+def _numbers_among(columns: Iterable[tuple[str, ColumnType]]) -> set[FieldPath]:
+    """Return the parts that have had numbers, and never text."""
+    kinds = {(path, part.kind) for name, each in columns for path, part in parts_of(each, (name,))}
+    numbers = {path for path, kind in kinds if kind in ("integer", "double", "decimal")}
+    return {path for path in numbers if (path, "text") not in kinds}
 
 
 def _add_file(columns: FolderColumns, types: dict[str, ColumnType], *, has_types: bool) -> Iterable[str]:

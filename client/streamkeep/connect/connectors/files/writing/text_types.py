@@ -19,11 +19,12 @@ def note_published(
     folder: FolderColumns, renaming: Renaming, declared: Collection[str], file_format: str
 ) -> None:
     """Note the published types in `folder`. Raises Refused for one that is unlike its column's."""
+    has_strings = file_format == "jsonl" and folder.has_earlier_files
     for name, published in renaming.published.members.items() if renaming.published else ():
         if name in declared:
             continue
         stored = folder.types.get(name, NULL)
-        if (both := _merged(stored, declarable(published), file_format)) is None:
+        if (both := _merged(stored, declarable(published), has_strings=has_strings)) is None:
             field = renaming.field_of(name)
             column, old, new = (
                 json.dumps(each, ensure_ascii=False) for each in (name, field, successor(folder, field))
@@ -37,7 +38,8 @@ def note_published(
         folder.types[name] = both
 
 
-def _merged(stored: ColumnType, new: ColumnType, file_format: str) -> ColumnType | None:
+def _merged(stored: ColumnType, new: ColumnType, *, has_strings: bool) -> ColumnType | None:
+    """`has_strings` says that decimals may be written as strings, unlike other numbers."""
     if stored == NULL:
         return new
     if new == NULL or JSON in (stored, new):
@@ -45,13 +47,12 @@ def _merged(stored: ColumnType, new: ColumnType, file_format: str) -> ColumnType
     if stored.kind == new.kind == "struct":
         members = stored.members
         for name, each in new.members.items():
-            if (both := _merged(members.get(name, NULL), each, file_format)) is None:
+            if (both := _merged(members.get(name, NULL), each, has_strings=has_strings)) is None:
                 return None
             members[name] = both
         return struct_type(members)
     if stored.kind == new.kind and stored.children:
-        item = _merged(stored.children[-1], new.children[-1], file_format)
+        item = _merged(stored.children[-1], new.children[-1], has_strings=has_strings)
         return item and stored._replace(children=(*stored.children[:-1], item))
-    # JSON has decimals as strings, and other numbers as they are.
-    mixes_strings = file_format == "jsonl" and (stored.kind == "decimal") != (new.kind == "decimal")
+    mixes_strings = has_strings and (stored.kind == "decimal") != (new.kind == "decimal")
     return stored if are_alike(stored, new) and not mixes_strings else None
