@@ -19,6 +19,7 @@ from streamkeep.connect.tasks.batch_limit import BatchLimit
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
 from streamkeep.connect.tasks.field_watch import FieldWatch, published_columns
+from streamkeep.connect.tasks.hidden_fields import HiddenFields
 from streamkeep.connect.tasks.progress import Progress, error_text
 from streamkeep.connect.tasks.recoveries import recovery_offsets
 from streamkeep.connect.tasks.sink_consumer import offset_of
@@ -49,6 +50,7 @@ class SinkWriter:
         self._factory = factory
         self._progress = progress
         self._dead_letters = dead_letters
+        self._hidden = HiddenFields(factory.transforms)
         self._opened = AsyncExitStack()
         self._limit = BatchLimit()
         self._encoded: object = None
@@ -205,7 +207,9 @@ class SinkWriter:
         safely be committed past them."""
         deliveries = [
             await self._dead_letters.send(
-                each, part=str(each.record.partition), offset=str(each.record.offset)
+                self._hidden.of_input(each, self._decoder),
+                part=str(each.record.partition),
+                offset=str(each.record.offset),
             )
             for each in bad
         ]

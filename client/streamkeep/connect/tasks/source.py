@@ -22,6 +22,7 @@ from streamkeep.connect.records import Batch, Record, size_of
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
 from streamkeep.connect.tasks.field_watch import FieldWatch, HasColumns
+from streamkeep.connect.tasks.hidden_fields import HiddenFields, is_withheld
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import Runtime, stop_tasks
 from streamkeep.connect.tasks.source_output import SourceOutput
@@ -83,6 +84,7 @@ class PartReader:
         self._progress = progress
         self._output = SourceOutput(runtime, source, producer)
         self._dead_letters = DeadLetters(runtime.definition, progress.context, producer)
+        self._hidden = HiddenFields(factory.transforms)
         self._fields = FieldWatch(factory.transforms, progress.context, source.initial_topics)
         self._stored: dict[OffsetKey, Any] = {}
         self._has_written = False
@@ -141,11 +143,11 @@ class PartReader:
         for batch in batches:
             if bad or batch.rejected:
                 own = set(map(id, batch.records))
-                unsent = [each for each in bad if id(each.record) in own or batch is batches[-1]]
+                unsent = [self._hidden.of_input(each) for each in bad if id(each.record) in own]
                 bad = [each for each in bad if id(each.record) not in own]
-                await self._reject(
-                    unsent + [FailedRecord(record, Rejected(why)) for record, why in batch.rejected], batch
-                )
+                transformed = bad if batch is batches[-1] else []
+                unread = (FailedRecord(record, Rejected(why)) for record, why in batch.rejected)
+                await self._reject([*unsent, *transformed, *map(self._hidden.of_unreadable, unread)], batch)
             if self._source.incremental_offsets:
                 self._offsets |= {(self._part, name): each for name, each in (batch.offset or {}).items()}
             else:
@@ -174,6 +176,11 @@ class PartReader:
         if bad:
             offset = json.dumps(batch.offset, default=str)
             for each in bad:
+                if is_withheld(each.record) and not getattr(self._source, "leaves_input", False):
+                    raise Refused(
+                        f"a record for {each.record.topic} was rejected: {each.error}; a dead letter would "
+                        "expose its hidden fields or lose its value, so correct the input or the transforms"
+                    )
                 await self._dead_letters.send(each, part=self._part, offset=offset)
             self._rejected += len(bad)
 

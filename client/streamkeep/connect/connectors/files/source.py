@@ -69,6 +69,7 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
     """How long a file must be unchanged to count as completely written. Default: 60, or 2 with `--once`."""
 
     incremental_offsets = True
+    leaves_input = True
     identity_settings = ("path", "topic")
 
     def __post_init__(self) -> None:

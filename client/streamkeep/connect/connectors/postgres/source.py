@@ -44,6 +44,7 @@ class Postgres(Settings, Source[JsonOffset]):
     order."""
 
     incremental_offsets = True
+    leaves_input = True
     identity_settings = ("tables", "topic_prefix")
 
     async def check(self) -> None:
