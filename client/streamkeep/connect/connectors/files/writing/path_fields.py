@@ -62,7 +62,7 @@ class PathField:
             names = ", ".join(repr(".".join(each)) for each in others[:10])
             raise Refused(
                 f"partition_by: a record lacks the field {field!r}, and has {names}, which may replace it. "
-                f"If it was renamed, add {remedy}. If records may lack it, set {optional}"
+                f"If records may lack it, set {optional}. If it was renamed, add {remedy}"
             )
 
     def _paths(self) -> list[FieldPath]:
