@@ -273,7 +273,7 @@ class Sample:
     def _sampled_fields(self) -> dict[str, Field]:
         """Return the fields of the sampled values, by their names in the records."""
         by_name = {
-            name: _field(name, each, each.column_type()) for name, each in self._values.members.items()
+            name: _field(name, each, self._type_of(each)) for name, each in self._values.members.items()
         }
         if not self._has_schemas and self._value_type != BINARY:  # Then `_value` is the JSON as it is stored.
             by_name = {
@@ -286,10 +286,13 @@ class Sample:
                 by_name[name] = replace(field, hint=hint, as_text=as_text)
         return by_name
 
+    def _type_of(self, shape: Shape) -> ColumnType:
+        return shape.column_type() if self._formats.types else _with_text_uuids(shape.column_type())
+
     def _key_field(self) -> Field:
         if self._key_type:
             return Field("_key", self._key_type, "declared")
-        key_type = self._untyped_keys or self._keys.column_type()
+        key_type = self._untyped_keys or self._type_of(self._keys)
         return _field("_key", self._keys, TEXT if key_type == NULL else key_type)
 
     def _schema(self, fields: Mapping[str, Field], key: Field) -> pa.Schema:
@@ -317,6 +320,15 @@ class Sample:
         if value.type == BINARY and not self._is_value_declared:
             value = replace(value, fallbacks=tuple(fallbacks.of_binary_values()))
         return replace(columns, fields=fields, key=key, value=value)
+
+
+def _with_text_uuids(column_type: ColumnType) -> ColumnType:
+    """In pandas and Polars, a UUID equals no text, so a filter or a join would silently find nothing."""
+    if column_type.kind == "uuid":
+        return TEXT
+    if not column_type.contains("uuid"):
+        return column_type
+    return column_type._replace(children=tuple(map(_with_text_uuids, column_type.children)))
 
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:

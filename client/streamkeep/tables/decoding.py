@@ -385,7 +385,7 @@ def to_arrow(
     batches: ConsumedBatch[Any, Any] | Iterable[ConsumedBatch[Any, Any]],
     *,
     columns: Mapping[str, str] | None = None,
-    types: Types = "basic",
+    types: Types | None = None,
     on_error: OnError = "raise",
 ) -> pa.RecordBatch:
     """Convert one or more of a consumer's batches to Arrow. It does no I/O, so asyncio programs can call it.

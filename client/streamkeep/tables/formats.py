@@ -26,14 +26,15 @@ Typed = tuple[ColumnType | None, Any]
 class Formats:
     """How a topic's keys and values are read. With the basic types, everything passes through JSON."""
 
-    types: Types = "basic"
+    types: Types | None = None
+    """None stands for the full types, except that UUIDs are text."""
     keys: Serializer[Any] | None = None
     values: Serializer[Any] | None = None
     resolved: Serializer[Any] | None = None
     """Decodes the values' fields instead of `values`, which then only shows them as they are stored."""
 
     def __post_init__(self) -> None:
-        if self.types not in ("basic", "full"):
+        if self.types not in (None, "basic", "full"):
             raise ValueError(f'types must be "basic" or "full", not {self.types!r}')
 
     def following(self, topic: str, warn: Callable[[str], None]) -> Formats:

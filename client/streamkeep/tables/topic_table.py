@@ -53,9 +53,9 @@ class TopicTable:
 
     The columns are the fields of the records' values, followed by `_partition`, `_offset`, `_timestamp`,
     `_key`, `_value` and `_headers`. Fields are found in the first and last 500 records of each partition.
-    With `types="basic"`, each is inferred as a number, a boolean or text. With `types="full"`, it has the
-    type in its schema, or else the type that its writer published, or else an inferred one, which may also be
-    a time, a UUID, a list or a struct. `columns` overrides types or adds fields: it maps names to types such
+    Each has the type in its schema, or else the type that its writer published, or else an inferred one,
+    which may be a time, a list or a struct. UUIDs are text unless `types="full"`. With `types="basic"`, so is
+    all but numbers and booleans. `columns` overrides types or adds fields: it maps names to types such
     as "text", "integer", "double", "timestamp", "json", "decimal(10,2)" or "list<text>". It may name `_key`
     too, and `_value` as "text" or "binary". `key_serializer` and `value_serializer` decode what is not JSON.
     With a registry's, `record_type=True` adds the column `_record_type`: the name of each value's type.
@@ -92,7 +92,7 @@ class TopicTable:
         until: datetime | timedelta | int | None = None,
         latest: bool | None = None,
         columns: Mapping[str, str] | None = None,
-        types: Types = "basic",
+        types: Types | None = None,
         key_serializer: Serializer[Any] | None = None,
         value_serializer: Serializer[Any] | None = None,
         record_type: bool = False,
@@ -172,8 +172,8 @@ class TopicTable:
         return self._checked_for_pandas(schema, self._scan(schema, None, is_whole=columns is None))
 
     def to_arrow(self) -> pa.Table:
-        """Read the whole table into memory. With full types, the decimals that Streams wrote are numbers here
-        and in DataFrames, although `schema` has them as text.
+        """Read the whole table into memory. The decimals that Streams wrote are numbers here and in
+        DataFrames, although `schema` has them as text.
         """
         schema, batches = self._whole()
         return pa.Table.from_batches(batches, schema)

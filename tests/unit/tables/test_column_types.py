@@ -44,7 +44,7 @@ def column(*values, published=None, **options):
     ],
     ids=str,
 )
-def test_inference_finds_the_types_that_duckdb_finds_and_the_default_is_still_text(values, tmp_path):
+def test_inference_finds_the_types_that_duckdb_finds_and_the_basic_types_keep_text(values, tmp_path):
     (path := tmp_path / "a.json").write_text("".join(json.dumps({"a": each}) + "\n" for each in values))
     query = "typeof(a), a::varchar"
     with duckdb.connect() as database:
@@ -223,6 +223,22 @@ def test_keys_that_do_not_fit_still_count_in_the_latest_values(cluster, client):
 def test_a_registered_table_warns_of_a_bound_on_times_that_it_has_as_text(cluster, client, caplog):
     put(client, topic := cluster.topic(), [b'{"paid": "2024-03-25T08:00:00Z"}'])
     with duckdb.connect() as database:
-        TopicTable(client, topic).register(database, "t")
+        TopicTable(client, topic, types="basic").register(database, "t")
         database.sql("from t where paid >= '2024-03-25 09:00'").fetchall()
     assert "columns={'paid': 'timestamp'}" in caplog.text
+
+
+def test_published_decimals_and_times_compare_rightly_by_default(cluster, client):
+    sent = pa.table({"price": [Decimal("9.90"), Decimal("10.00")], "day": [date(2024, 3, 25)] * 2})
+    with Producer(client) as producer:
+        send_table(producer, topic := cluster.topic(partitions=1), sent)
+    read = TopicTable(client, topic).to_arrow().select(sent.schema.names)
+    assert read.equals(sent) and read.to_pandas()["price"].max() == Decimal("10.00")
+
+
+@pytest.mark.parametrize("published", [None, b"a=uuid"])
+def test_a_uuid_is_found_by_its_text_in_dataframes_by_default(published, caplog):
+    headers = {0: [(TYPES_HEADER, published)]} if published else None
+    table = to_arrow(batch(json.dumps({"a": str(ID), "b": [{"c": str(ID)}]}).encode(), headers=headers))
+    assert len(polars.DataFrame(table).filter(a=str(ID))) == (table.to_pandas()["a"] == str(ID)).sum() == 1
+    assert table["b"].to_pylist() == [[{"c": str(ID)}]] and not caplog.text

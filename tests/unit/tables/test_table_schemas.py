@@ -79,13 +79,14 @@ def test_latest_values_warn_of_a_second_key_schema_outside_the_sample(
     cluster, client, registry, view, option
 ):
     topic, notices = cluster.topic(settings=COMPACTED), []
+    options = {option: view, "types": "basic"}
     old, new = (avro(registry, record(id=each), {"id": 1}) for each in ("int", "long"))
     put(client, topic, [b"{}"] * 600, keys=[old] * 599 + [bytes(8)])
-    TopicTable(client, topic, on_notice=notices.append, **{option: view}).to_arrow()
+    TopicTable(client, topic, on_notice=notices.append, **options).to_arrow()
     put(client, topic, [None] + [b"{}"] * 600, keys=[new] + [old] * 600)
-    TopicTable(client, topic, on_notice=notices.append, latest=False, **{option: view}).to_arrow()
+    TopicTable(client, topic, on_notice=notices.append, latest=False, **options).to_arrow()
     assert "schema ids" not in str(notices)
-    TopicTable(client, topic, on_notice=notices.append, **{option: view}).to_arrow()
+    TopicTable(client, topic, on_notice=notices.append, **options).to_arrow()
     assert str(notices).count("schema ids") == 1
 
 

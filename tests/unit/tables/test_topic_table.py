@@ -190,7 +190,8 @@ def test_intervals_are_sent_as_iso_8601(cluster, client) -> None:
     sql = "select unnest([interval '14 months 2 days 1.5 seconds', -interval '90 seconds', null]) as d"
     with duckdb.connect() as database:
         send(client, topic := cluster.topic(), database.sql(sql))
-    assert TopicTable(client, topic).to_arrow()["d"].to_pylist() == ["P14M2DT1.5S", "-PT90S", None]
+    written = TopicTable(client, topic, types="basic").to_arrow()
+    assert written["d"].to_pylist() == ["P14M2DT1.5S", "-PT90S", None]
 
 
 @pytest.mark.parametrize(

@@ -139,7 +139,8 @@ def tables_on_tuesday():
         send_table(producer, "prices", PRICES, key="item")
     values = read(EAST, "prices")
     assert values[:2] == values[2:]
-    table = TopicTable(EAST, "prices", columns={"at": "timestamp"}).to_arrow()
+    # Adding `types` is the upgrade step.
+    table = TopicTable(EAST, "prices", columns={"at": "timestamp"}, types="basic").to_arrow()
     for name in ("item", "count", "weight", "at"):
         assert table[name].to_pylist() == PRICES[name].to_pylist() * 2, name
     assert table["day"].to_pylist() == ["2013-01-01", "2013-01-02"] * 2

@@ -244,7 +244,7 @@ class Batch:
         (case.rows,) = self._connection.execute(f"select count(*) from {program.name}").fetchone()
 
     def _queried_rows(self, program):
-        TopicTable(self._cluster.bootstrap, program.name).register(self._duckdb, program.name)
+        TopicTable(self._cluster.bootstrap, program.name, types="basic").register(self._duckdb, program.name)
         fields = f"select * exclude (_key, _value, _headers, _timestamp) from {program.name}"
         rows = self._duckdb.execute(f"select to_json(it) from ({fields}) it").fetchall()
         return [json.loads(row, parse_float=str) for (row,) in rows]
