@@ -228,3 +228,16 @@ def test_under_a_path_every_link_and_redirect_stays_under_it(cluster):
             "POST", f"/ops/sk/topics/{topic}/produce", {"value": "a"}, {"HX-Request": "true"}
         )
         assert sent.headers["hx-redirect"] == f"/ops/sk/topics/{topic}"
+
+
+def test_a_tombstone_needs_its_partition_if_clients_disagree_on_it(cluster, visitor):
+    topic = cluster.topic(partitions=7)
+    with blocking.Producer(cluster.bootstrap, partitioner="crc32") as producer:
+        partition = producer.send_and_wait(topic, b"v", key=b"alice").partition
+    url, form = f"/topics/{topic}/produce", {"key": "alice", "tombstone": "on"}
+    assert f"in partition {partition};" in words(visitor.post(url, **form).text)
+    visitor.post(url, **form, partition=str(partition))
+    assert [(it.partition, it.value) for it in cluster.records(topic)] == [
+        (partition, b"v"),
+        (partition, None),
+    ]

@@ -40,6 +40,7 @@ from streamctl.text import size_text
 from streamkeep import Producer, Record, TopicPartition
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.serializers import SchemaRegistryError
+from streamkeep_common.partitioning import KeyHashes
 
 section = Section("Record", "/topics")
 
@@ -120,16 +121,26 @@ async def produce(visit: Visit) -> Done:
     key = await encode("key") if typed["key"] else None
     value = None if is_tombstone else await encode("value")
     partition, count = visit.number("partition"), len((await visit.cluster.topic(visit.topic)).partitions)
+    if key and is_tombstone and partition is None:
+        _check_one_partition(key, count)
     schema = await _schema(visit, "value", value, typed["value"].encode())
     message, _ = await _send(visit, visit.topic, key, value, headers, partition=partition)
     if schema:
         message += f" Its schema is {schema.text}."
-    if is_tombstone and partition is None and count > 1:
-        message += (
-            " A tombstone deletes its key only in that partition, and clients such as confluent-kafka choose "
-            "another. To be sure, open the record and use its Tombstone button."
-        )
     return Done(message, topic_url(visit.topic))  # A filter might hide the new record.
+
+
+def _check_one_partition(key: bytes, count: int) -> None:
+    """A tombstone deletes its key only in its own partition. It is not sent to both, because Streams would
+    take the second for a misplaced key.
+    """
+    murmur2, crc32 = KeyHashes("murmur2")[key] % count, KeyHashes("crc32")[key] % count
+    if murmur2 != crc32:
+        raise CommandError(
+            f"the SDK and Java put this key in partition {murmur2}, and confluent-kafka in partition "
+            f"{crc32}; give the partition, or open the record and use its Tombstone button",
+            ExitCode.USAGE,
+        )
 
 
 async def _record_facts(visit: Visit) -> Facts:
