@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash disks history damage compaction groups queues queue-rate later-jobs celery celery-suite celery-differential periodic-jobs autoscaling exactly-once flights streams-flights streams-soak \
 	streams-defaults streams-differential streams-foreign-keys newest-python floors use-cases \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster tier backup erasure growth upgrade registry-differential schema-resolution schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs
+	mirror disaster tier backup erasure growth upgrade registry-differential schema-resolution schema-histories installation pinned-seeds shifted-seeds benchmarks drills gateway endurance size forks migrations share-groups network machines first-programs defaults
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -80,6 +80,10 @@ queue-rate: setup ## A queue's rate and pauses, as an HTTP server sees them whil
 first-programs: setup ## The guides' first examples, while everything is killed and deployed; needs micromamba (MINUTES, ONLY, SEED)
 	tests/support/django.sh
 	.servers/django/bin/python -m tests.trials.first_programs --minutes $(or $(MINUTES),5) $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
+
+# `python -m tests.trials.defaults --help` lists the mishaps. PEERS is kafka, mended, both with a comma, or none.
+defaults: setup ## What Streamkeep and Kafka lose or let in with default settings; needs root on Debian, java and mvn (ONLY, PEERS)
+	@$(BIN)/python -m tests.trials.defaults $(if $(ONLY),--only $(ONLY)) $(if $(PEERS),--peers $(PEERS))
 
 periodic-jobs: setup ## A tick every second, through kills of workers and brokers and a switchover (DURATION)
 	$(BIN)/python -m tests.trials.periodic_jobs $(or $(DURATION),300)
