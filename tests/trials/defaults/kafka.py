@@ -116,7 +116,8 @@ class KafkaSystem:
             time_ms = self.calendar.time_ms(days_ago)
             producer.produce(topic, value, timestamp=time_ms, on_delivery=lambda it, _: errors.append(it))
         producer.flush(DEADLINE_S)
-        assert errors == [None] * len(values), errors
+        assert len(errors) == len(values)
+        assert not _names(errors), _names(errors)
 
     def send_and_close(self, topic, records):
         errors = []
@@ -129,8 +130,7 @@ class KafkaSystem:
                     return f"flush returned {left}"
         except KafkaException as error:
             return f"the producer raised {error}"
-        failed = [each for each in errors if each is not None]
-        return f"on_delivery reported {len(failed)}" if failed else None
+        return f"on_delivery got {_names(errors)}" if _names(errors) else None
 
     def read(self, topic, within_s=DEADLINE_S, **config):
         config = self._config | {"group.id": "unused", "enable.auto.commit": False} | config
@@ -176,6 +176,10 @@ class KafkaSystem:
             return self.read(topic, STRANGER_WAITS_S, **network), ""
         except TimeoutError as error:
             return error.args[1], ""
+
+
+def _names(errors):
+    return ", ".join(sorted({each.name() for each in errors if each is not None}))
 
 
 def _value(message):

@@ -15,7 +15,7 @@ NETWORK_HOST = "192.0.2.1"
 @dataclass(frozen=True)
 class Outcome:
     harmed: int
-    """How many records were lost without an error, or given to a stranger."""
+    """How many records were lost after their producer saw no error, or were given to a stranger."""
     text: str
 
 
@@ -37,10 +37,10 @@ def wait_for(what, condition):
 
 
 def await_retention(system):
-    """Return once a whole retention check has run at today's date.
+    """Return once a whole retention check has begun and ended.
 
-    Each record is deleted by another check. The first may have begun at the earlier date, and the third
-    shows that the second has ended.
+    Each record is deleted by another check. The first may have begun earlier, and the third shows that the
+    second has ended.
     """
     topic = system.new_topic("probe", retention_days=7)
     for _ in range(3):
@@ -54,15 +54,18 @@ def ten_days(system):
     unread, deleted = system.new_topic("unread"), system.new_topic("deleted")
     system.write(unread, orders("unread"))
     system.follow(deleted)
+    assert deleted in system.groups()
     yield
     wait_for("the deletion of records without readers", lambda: system.is_emptied(unread))
-    assert deleted in system.groups()
     system.delete_topic(deleted)
     wait_for("the expiry of a group without offsets", lambda: deleted not in system.groups())
 
 
 def let_pass(system, days):
+    witness = system.new_topic("witness", retention_days=1)
+    system.write(witness, [b"witness"])
     system.calendar.advance(days)
+    wait_for("the server to see the new date", lambda: system.is_emptied(witness))
     await_retention(system)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from streamkeep import TopicPartition
 from streamkeep.blocking import Admin, Consumer, Producer
-from streamkeep.errors import StreamkeepError
+from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError
 from tests.support.processes.cluster import Cluster
 from tests.support.waiting import DEADLINE_S
 from tests.trials.defaults.clock import Calendar
@@ -86,11 +86,14 @@ class Streamkeep:
         self.write(topic, [marker])
         with Consumer(self._cluster.bootstrap, group=topic, idle_timeout_ms=60_000) as consumer:
             consumer.subscribe(topic)
-            for record in consumer:
-                received.append(record.value)
-                if record.value == marker:
-                    consumer.commit()
-                    return received
+            try:
+                for record in consumer:
+                    received.append(record.value)
+                    if record.value == marker:
+                        consumer.commit()
+                        return received
+            except OffsetOutOfRangeError:  # The records are lost, although the reader is told.
+                return received
         raise SystemExit(f"Streamkeep's group {topic} gets no new records")
 
     def count(self, program, deliveries):
