@@ -127,6 +127,8 @@ class ReplicationJudge:
     ) -> None:
         history = self._history(log)
         replica = history.replica(host.number)
+        if replica.hole and replica.is_retired and not host.disk.exists(log.segments[-1].path):
+            return  # It was reassigned before it was mended, and its broker has deleted it.
         if replica.hole:
             files[log] = LogFiles(log, host.disk, self._originals[log.key])
             self._read_around_hole(history, replica, files[log], is_reopened=is_reopened)
