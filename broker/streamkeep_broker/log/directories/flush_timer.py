@@ -80,5 +80,7 @@ class FlushTimer:
         self._alarm.pause()
 
     def _report_late(self) -> None:
-        self._is_late = True
-        self._observer.flush_is_late()
+        # The alarm rings again if a late flush is timed anew, but only one `flush_answered` will follow.
+        if not self._is_late:
+            self._is_late = True
+            self._observer.flush_is_late()
