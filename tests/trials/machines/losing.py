@@ -80,10 +80,13 @@ async def start_mocks(site):
 async def set_up(site):
     await start_mocks(site)
     await site.boot(1)
-    (prepare, *until_first_record), _ = steps("One machine")
+    (prepare, install, init, *until_first_record), _ = steps("One machine")
     bucket = f"--bucket s3://archive/prod --tier-options endpoint={STORE},region=us-east-1"
     await site.run(f"{prepare} --console --registry --gateway {bucket} --tier-credentials keys")
-    await site.follow(until_first_record, *steps("Run unattended"))
+    # `produce` asks the registry, which needs its rights first.
+    await site.follow(
+        [install, init, "production/provision.sh"], until_first_record, *steps("Run unattended")
+    )
     await checks.check_units(site, 1)
     await check_report(site, is_healthy=True)
     await site.run(f"streamctl cluster defaults --set retention_ms={RETENTION_MS} --yes")
