@@ -21,7 +21,7 @@ from streamkeep_celery.marks import Marks
 from streamkeep_celery.moving import Mover
 from streamkeep_celery.prefetch import SURPLUS_S, TURN_S, Prefetch
 from streamkeep_celery.sides import Ordering
-from streamkeep_celery.tasks import Outcome, Task, opened, store_outcomes
+from streamkeep_celery.tasks import CUT_OFF, Outcome, Task, opened, store_outcomes
 
 Verdict = Literal["begin", "wait", "gone"]
 
@@ -186,6 +186,8 @@ class Intake:
         with self._lock:
             if lane.unacknowledged.pop(task, None) is None:
                 return  # `close` has been quicker.
+            if outcome == "ack" and task.failure is not None:
+                outcome = "reject"
             lane.marks.finish(task, is_acknowledged=outcome == "ack")
             self._prefetch.finished(time.monotonic())
             lane.outcomes.append((outcome, task))
@@ -201,7 +203,8 @@ class Intake:
             lanes = list(self._lanes)
             for lane in lanes:
                 for task in [task for task, has_begun in lane.unacknowledged.items() if has_begun]:
-                    self.finish(lane, task, "ack")
+                    task.failure = CUT_OFF
+                    self.finish(lane, task, "reject")
                 lane.is_open = False
                 lane.may_settle.notify()
             self._may_begin.notify_all()

@@ -19,7 +19,7 @@ class Marks(Generic[T]):
         self._is_stored: dict[T, bool] = {}
         """The tasks for which a slot is waiting, and whether the cluster has the mark of each."""
         self.spent: set[T] = set()
-        """The marked tasks that Celery has acknowledged, until the cluster has stored that."""
+        """The marked tasks that have ended well, until the cluster has stored their acknowledgement."""
         self._busy_slots = 0
         """How many slots have asked for a mark in or during the last write."""
 

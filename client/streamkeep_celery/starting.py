@@ -21,8 +21,11 @@ _prepared: WeakSet[Any] = WeakSet()
 
 def guard(sender: Any, request: Any, **_details: object) -> None:
     """Handles Celery's signal `task_received`, whose sender is the worker's consumer."""
+    from streamkeep_celery.endings import accounted  # Only a worker needs Celery's modules for workers.
+
     if _ticket_of(request) is None:
         return
+    request.__class__ = accounted(request.__class__)
     if sender not in _prepared:
         _prepared.add(sender)
         _prepare(sender)
@@ -79,8 +82,6 @@ def _run_here(consumer: Any, request: Any, *details: Any, **named: Any) -> None:
             _withdraw(request)
     if verdict != "begin":
         raise _quiet_end(consumer.pool, request)
-    if is_early:  # The pool solo would acknowledge it only after its end.
-        ticket.settle("ack")
     request.on_accepted(*details, **named)
 
 

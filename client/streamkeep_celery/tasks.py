@@ -16,6 +16,7 @@ from streamkeep_celery.envelopes import Envelope
 Outcome = Literal["ack", "release", "retry", "reject"]
 
 REJECTED = "Celery has rejected the task; the worker's log says why"
+CUT_OFF = "its worker stopped or reconnected while the task was running; redrive it if it has not finished"
 
 _logger = logging.getLogger(__name__)
 
@@ -27,6 +28,8 @@ class Task:
     name: str = ""
     revoked_id: str | None = None
     """The task's id, if a stored revocation covers it."""
+    failure: str | None = None
+    """Why the task has not succeeded, if it has ended so."""
 
 
 def opened(cluster: Cluster, job: Job[bytes, bytes]) -> Task | None:
@@ -46,11 +49,14 @@ def opened(cluster: Cluster, job: Job[bytes, bytes]) -> Task | None:
 
 def store_outcomes(outcomes: list[tuple[Outcome, Task]]) -> None:
     """Report the tasks of one queue that have the same outcome together, and wait until that is stored."""
-    for outcome in sorted({outcome for outcome, _ in outcomes}):
-        jobs = Jobs.of(task.job for each, task in outcomes if each == outcome)
+    groups: dict[tuple[Outcome, str], list[Job[bytes, bytes]]] = {}
+    for outcome, task in outcomes:
+        groups.setdefault((outcome, task.failure or REJECTED), []).append(task.job)
+    for outcome, reason in sorted(groups):
+        jobs = Jobs.of(groups[outcome, reason])
         try:
             if outcome == "reject":
-                jobs.reject(REJECTED)
+                jobs.reject(reason)
             elif outcome == "release":
                 jobs.release(keep_places=True)
             else:

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from celery import Celery
+from celery.exceptions import Ignore
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
@@ -77,6 +78,13 @@ def add_tasks(app, ledger_path):
     @app.task(shared=False, name="read")
     def read(path):
         return Path(path).read_text()
+
+    @app.task(shared=False, name="end", ignore_result=True, throws=(KeyError,))
+    def end(how):
+        note(how)
+        if how == "killed":
+            os.kill(os.getpid(), signal.SIGKILL)
+        raise {"bug": ValueError, "expected": KeyError, "ignored": Ignore, "exit": SystemExit}[how]
 
     @app.task(shared=False, name="crash", ignore_result=True, reject_on_worker_lost=True)
     def crash(is_whole_worker):

@@ -81,7 +81,7 @@ def dead_letters(cluster, admin, queue):
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
-def test_after_a_kill_each_quick_task_runs_once_but_for_one_in_each_slot(shop, cluster, admin, queue, pool):
+def test_after_a_kill_each_quick_task_runs_once_or_is_a_dead_letter(shop, cluster, admin, queue, pool):
     names = {"prefork": ["celery"], "threads": ["celery", "other"]}[pool]
     numbers = [str(number) for number in range(300)]
     topics = [queue.removesuffix("celery") + name for name in names]
@@ -95,9 +95,42 @@ def test_after_a_kill_each_quick_task_runs_once_but_for_one_in_each_slot(shop, c
     until(lambda: all(is_drained(admin, each) for each in topics))
     stop(second)
     letters = {letter for each in topics for letter in dead_letters(cluster, admin, each)}
-    assert len(letters) <= 2
-    assert len(set(numbers) - set(shop.notes())) <= 2  # Each is a dead letter, or was cut off.
+    assert len(letters) <= 4  # A slot's last task may have ended without its acknowledgement.
+    assert set(numbers) - set(shop.notes()) <= letters
     assert max(Counter(shop.notes()).values()) == 1
+
+
+@pytest.mark.parametrize("acks_late", [False, True])
+@pytest.mark.parametrize("pool", POOLS)
+def test_a_task_that_fails_for_good_is_a_dead_letter(shop, cluster, admin, queue, *, pool, acks_late):
+    shop.settings["task_acks_late"] = acks_late
+    failing = ["bug", *(["killed", "exit"] if pool == "prefork" else [])]
+    if pool == "threads" and not acks_late:
+        failing.append("exit")
+    for how in ("expected", "ignored", *failing):
+        shop.send("end", how)
+    shop.send("flaky")
+    if has_limits := pool in ("prefork", "gevent"):
+        shop.send("hold", "slow", "never", time_limit=0.2)
+    shop.worker("one", *QUIET, "--pool", pool)
+    until(lambda: is_drained(admin, queue))
+    assert sorted(dead_letters(cluster, admin, queue)) == sorted(failing + ["slow"] * has_limits)
+    assert max(Counter(shop.notes()).values()) == 1
+
+
+@pytest.mark.parametrize("ending", ["SIGKILL", "SIGQUIT"])
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+def test_a_task_that_is_cut_off_is_a_dead_letter_unless_revoked(shop, cluster, admin, queue, *, pool, ending):
+    revoked, _ = (shop.send("hold", name, "never") for name in ("revoked", "cut"))
+    first = shop.worker("first", *QUIET, "--pool", pool)
+    shop.wait_for("revoked-began", "cut-began")
+    revoked.revoke(terminate=True)
+    until(lambda: admin.describe_queue(queue).acknowledged)
+    kill(first) if ending == "SIGKILL" else first.send_signal(signal.SIGQUIT)
+    shop.worker("second", *QUIET, "--pool", "solo")
+    until(lambda: is_drained(admin, queue))
+    assert dead_letters(cluster, admin, queue) == ["cut"]
+    assert len(shop.notes()) == 2
 
 
 @pytest.mark.parametrize(("pool", "acks_late"), [("prefork", False), ("prefork", True), ("threads", False)])

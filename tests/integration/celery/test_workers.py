@@ -154,7 +154,6 @@ def test_beat_sends_its_tasks(shop):
 def test_dead_letters_name_their_tasks_and_a_failed_one_can_be_repeated(
     shop, cluster, admin, prefix, tmp_path
 ):
-    shop.settings["task_acks_on_failure_or_timeout"] = False
     queue, missing = f"{prefix}celery", tmp_path / "missing"
     failing, unknown = shop.send("read", str(missing)), shop.app.send_task("unknown")
     shop.worker("one", "--without-mingle")
