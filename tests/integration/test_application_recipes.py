@@ -97,7 +97,9 @@ def test_a_celery_task_stores_its_record(cluster, topic, typist, tmp_path):
         assert values(cluster.wait_for_records(topic, 1, timeout_s=TIMEOUT_S)) == [b"/home"]
 
 
-def test_a_pool_delivers_its_records_when_its_block_ends(cluster, topic, typist):
+def test_a_pool_delivers_its_records_when_its_block_ends(cluster, topic, typist, tmp_path):
+    events = tmp_path / "events.py"
+    events.write_text(events.read_text().replace("send_and_wait", "send"))
     typist.shell(".venv/bin/python pool.py")
     assert values(cluster.records(topic)) == [b"/about", b"/home"]
 
