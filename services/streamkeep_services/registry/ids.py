@@ -22,6 +22,7 @@ _FIRST_PROMOTED_ID = 2**30
 _GENERATIONS = (MAX_ID + 1 - _FIRST_PROMOTED_ID) // BLOCK_IDS
 _RESERVED_IDS = BLOCK_IDS // 4
 """An import never moves the next id this close to the end of its range."""
+_SKIPPED_IDS = 100_000
 
 
 class Era(NamedTuple):
@@ -64,9 +65,11 @@ def take(state: State, at: NextSchemaId) -> int:
 
 
 def pass_imported(at: NextSchemaId, schema_id: int) -> None:
-    """Move the cursor past an imported id, since the old registry may have used any id below it."""
-    if at.next_id <= schema_id < at.end_id - _RESERVED_IDS:
-        at.next_id = schema_id + 1
+    """Move the cursor far past an imported id. The old registry may have used any id below it, and does not
+    list the higher ones that it has deleted permanently, although records may still have them.
+    """
+    if schema_id < at.end_id - _RESERVED_IDS:
+        at.next_id = max(at.next_id, schema_id + 1 + _SKIPPED_IDS)
 
 
 def is_for_later_failover(schema_id: int, generation: int) -> bool:

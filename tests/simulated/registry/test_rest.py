@@ -351,7 +351,7 @@ async def test_an_import_keeps_ids_and_versions_and_can_be_repeated(it, _):
     highest = await it.ok("POST", "/subjects/far/versions", {"schema": V3, "id": 2**31 - 1})
     assert "failover" in highest["warning"]
     await it.ok("PUT", "/mode", {"mode": "READWRITE"})
-    assert await it.register("t", V2) == 501
+    assert await it.register("t", V2) == 100_501
     assert await it.code("POST", "/subjects/old/versions", {"schema": V1}) == 40901
     await it.ok("PUT", "/mode?force=true", {"mode": "IMPORT"})
 

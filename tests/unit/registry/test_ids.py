@@ -40,4 +40,4 @@ def test_no_import_uses_up_the_range():
     at = ids.cursor(State(), Era("c", 1, 0), RNG)
     for imported in (7, 3, at.end_id - 1, 2**31 - 1):
         ids.pass_imported(at, imported)
-    assert at.next_id == 8
+    assert at.next_id == 100_008

@@ -94,12 +94,6 @@ def import_schemas(
     with status_line(is_logged=True) as show:
         refused, warnings = apply(changes, before, target, show)
         latest, after, problems = _compare(read, target, show, with_settings=with_settings)
-    if changes.additions:
-        note(
-            f"The source's highest id is {max(each.id for each in wanted.versions)}. It does not list "
-            "permanently deleted schemas, so any with higher ids may have them issued again here. If records "
-            "still have such ids, reserve them as docs/guides/schema-migration.md describes."
-        )
     copied = len(after.by_place().keys() & {each.place for each in changes.additions})
     _report(
         invocation, latest, copied, steps, [*unread, *refused, *problems], is_done=True, warnings=warnings
