@@ -32,10 +32,8 @@ _PROGRESS_INTERVAL_S = 0.1
 
 @click.command()
 @click.argument("query")
-@click.option("--since", metavar="TIME", help="Start each topic at this time, such as 1h or 2013-01-31.")
-@click.option(
-    "--until", metavar="TIME", help="Stop each partition at its first record of this time or later."
-)
+@click.option("--since", metavar="TIME", help="Read records from this time on, such as 1h or 2013-01-31.")
+@click.option("--until", metavar="TIME", help="Read records from before this time.")
 @click.option(
     "--columns",
     multiple=True,

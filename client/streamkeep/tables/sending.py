@@ -334,7 +334,7 @@ class _Encoder:
             return None
         columns = [self._column(batch, name) for name in self._key]
         for name, values in zip(self._key, columns, strict=True):
-            self._warn_of_whole_floats(name, values)
+            self._refuse_whole_floats(name, values)
         if self._key_schema:
             return self._keys_with_schema(self._key_schema, columns)
         rows = zip(*columns, strict=True)
@@ -358,15 +358,14 @@ class _Encoder:
             texts = list(map(as_bytes, keys))  # The text of a key that is not a string is its JSON.
         return schema.encode(texts, self.rows_sent)
 
-    def _warn_of_whole_floats(self, name: str, values: list[Any]) -> None:
+    def _refuse_whole_floats(self, name: str, values: list[Any]) -> None:
         """Judge a key column by its first values. One empty cell makes pandas turn integers into floats."""
         if name in self._unchecked_keys and (keys := [each for each in values if each is not None]):
             self._unchecked_keys.remove(name)
             if all(isinstance(each, float) and each.is_integer() for each in keys):
-                _logger.warning(
-                    "key column %r has whole numbers as floats, and the key 7.0 is not the key 7; declare it "
-                    "as 'integer', or as 'double' to keep these keys",
-                    name,
+                raise ValueError(
+                    f"key column {name!r} has whole numbers as floats, and the key 7.0 is not the key 7; "
+                    "declare it as 'integer', or as 'double' to keep these keys"
                 )
 
     def _timestamps_ms(self, batch: pa.RecordBatch) -> list[int] | None:

@@ -1,25 +1,13 @@
-"""Says when the offsets that `since` and `until` select are not exactly the records of that time."""
+"""Selects exactly the records from `since` up to `until`, in any order of timestamps."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass
 
 from streamkeep.blocking import Client
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.datatypes.time_bounds import Stray, exact_condition, first_before, late_searches, time_text
-from streamkeep.tables.notices import Notice
-from streamkeep.tables.scanning import SAMPLE_BYTES, RangeReader, Ranges, value_bytes
+from streamkeep.tables.scanning import RangeReader, Ranges
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import ClosedError, StreamkeepError
-from streamkeep_common.limits import KIB
-
-_PROBE_BUFFER_BYTES = 64 * KIB
-_WINDOW_BYTES = SAMPLE_BYTES // 16
-"""The most that is read of one window of all partitions together, apart from a batch of each."""
-_MAX_OVERRUN = 10_000
-"""How many offsets after a window are examined too, if they have arrived in its last batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,76 +15,42 @@ class TimeRange:
     since_ms: int | None
     until_ms: int | None
 
-    def early_notice(self, batches: Sequence[ConsumedBatch]) -> Notice | None:
-        """Return the warning for the first of these records that is from before `since`, if any is."""
-        for batch in batches:
-            if self.since_ms and (stray := first_before(self.since_ms, batch.offsets, batch.timestamps_ms)):
-                return self.stray_notice(batch.topic_partition, stray, "`since` includes earlier records")
-        return None
-
-    def stray_notice(self, at: TopicPartition, stray: Stray, effect: str) -> Notice:
-        return Notice(
-            f"the timestamps of topic {at.topic} are out of order, so {effect}: partition {at.partition}, "
-            f"offset {stray.offset} is from {time_text(stray.timestamp_ms)}; {self.advice}"
+    def select(self, batch: ConsumedBatch) -> ConsumedBatch:
+        """Return the batch without its records of other times."""
+        times = batch.timestamps_ms
+        if not (self.since_ms or self.until_ms is not None) or (
+            self._has(min(times)) and self._has(max(times))
+        ):
+            return batch
+        rows = [row for row, time_ms in enumerate(times) if self._has(time_ms)]
+        return ConsumedBatch(
+            batch.topic_partition,
+            offsets=[batch.offsets[row] for row in rows],
+            timestamps_ms=[times[row] for row in rows],
+            keys=None if batch.keys is None else [batch.keys[row] for row in rows],
+            values=[batch.values[row] for row in rows],
+            headers={new: batch.headers[row] for new, row in enumerate(rows) if row in batch.headers},
+            leader_epoch=batch.leader_epoch,
+            next_offset=batch.next_offset,
+            size_bytes=batch.size_bytes,
+            finished=batch.finished,
         )
 
-    @property
-    def advice(self) -> str:
-        bounds = "`since`" if self.until_ms is None else "`until`"
-        condition = exact_condition(self.since_ms, self.until_ms)
-        return f"for the exact range, leave out {bounds} and filter by {condition}"
+    def ends(
+        self, client: Client, reader: RangeReader, rest: Ranges
+    ) -> tuple[dict[TopicPartition, int], int]:
+        """Return the offset after each partition's last record of this range, and how many records were read.
 
-
-class CutOff:
-    """What a table must say about `rest`, the offsets that `until` cuts off its partitions."""
-
-    def __init__(self, times: TimeRange, rest: Ranges, *, is_compacted: bool) -> None:
-        self.records_sampled = 0
-        self._times, self._rest, self._is_compacted = times, rest, is_compacted
-        self._searches = late_searches(rest, times.until_ms or 0)
-        self._failure: StreamkeepError | None = None
-
-    def search(self, client: Client, reader: RangeReader) -> None:
-        """Sample the offsets for late records. The table does not need them, so a failure is a warning."""
-        try:
-            while windows := {at: it for at, each in self._searches.items() if (it := each.next_window())}:
-                self._read(client, reader, windows)
-        except ClosedError:
-            raise
-        except StreamkeepError as error:
-            self._failure = error
-
-    def _read(self, client: Client, reader: RangeReader, windows: Ranges) -> None:
-        sizes, share_bytes = Counter[TopicPartition](), _WINDOW_BYTES // len(windows)
-        ranges = {
-            at: range(it.start, min(it.stop + _MAX_OVERRUN, self._rest[at].stop))
-            for at, it in windows.items()
-        }
-        done: set[TopicPartition] = set()
-        for batches in reader.read(
-            client, ranges, has_enough=lambda at: at in done, buffer_bytes=_PROBE_BUFFER_BYTES
-        ):
+        `rest` begins at the first records that have reached `until`. Brokers index only the greatest
+        timestamps, so all of it must be read to find a late record.
+        """
+        ends, count = {at: offsets.start for at, offsets in rest.items()}, 0
+        for batches in reader.read(client, rest):
             for batch in batches:
-                self._searches[at := batch.topic_partition].add(batch.offsets, batch.timestamps_ms)
-                sizes[at] += value_bytes(batch)
-                self.records_sampled += len(batch)
-                if sizes[at] >= share_bytes or batch.offsets[-1] >= windows[at][-1]:
-                    done.add(at)
+                count += len(batch)
+                if min(batch.timestamps_ms) < (self.until_ms or 0) and (late := self.select(batch)):
+                    ends[batch.topic_partition] = late.offsets[-1] + 1
+        return ends, count
 
-    def notices(self, partitions: Container[TopicPartition]) -> Iterator[Notice]:
-        """Yield the warnings for a read of these partitions."""
-        if not (cut := [at for at in self._searches if at in partitions]):
-            return
-        if self._is_compacted:
-            yield Notice(
-                f"topic {cut[0].topic} is compacted and has records after `until`, so the answer lacks any "
-                "earlier record that compaction has removed in their favor; to query past states, keep the "
-                "history in a topic that is not compacted"
-            )
-        if late := [(at, stray) for at in cut if (stray := self._searches[at].found)]:
-            yield self._times.stray_notice(*late[0], "`until` cuts off records from before that time")
-        elif self._failure:
-            yield Notice(
-                f"the records of topic {cut[0].topic} after `until` could not be checked for timestamps that "
-                f"are out of order ({self._failure.message}); {self._times.advice}"
-            )
+    def _has(self, time_ms: int) -> bool:
+        return time_ms >= (self.since_ms or time_ms) and (self.until_ms is None or time_ms < self.until_ms)

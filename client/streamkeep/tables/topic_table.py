@@ -27,11 +27,11 @@ from streamkeep.tables.formats import Formats, Types
 from streamkeep.tables.frame_losses import RoundedIntegers
 from streamkeep.tables.notices import Notice, OnNotice, withheld_notice
 from streamkeep.tables.scanning import SAMPLE_RECORDS, HeldRecords, RangeReader, Ranges, ScanStats
-from streamkeep.tables.split_keys import KeySchemas, SplitKeys
-from streamkeep.tables.time_range import CutOff, TimeRange
+from streamkeep.tables.split_keys import KeySchemas
+from streamkeep.tables.time_range import TimeRange
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import UnknownPartitionError, UnknownTopicError
+from streamkeep_common.errors import InvalidRequestError, UnknownPartitionError, UnknownTopicError
 from streamkeep_common.seams.real.clock import RealClock
 
 if TYPE_CHECKING:
@@ -65,10 +65,9 @@ class TopicTable:
     and of records behind an open transaction. It passes each warning to `on_notice` as a `Notice`, possibly
     in another thread, or else logs it.
 
-    The table covers `partitions` (default: all) from the first record at or after `since`, and stops before
-    the first record at or after `until`. Both take a datetime with a time zone, a timedelta before now, or
-    milliseconds since 1970. The offsets are fixed when the table is created, and it can be read repeatedly.
-    A read warns if it finds that timestamps are out of order across either bound.
+    The table has the records of `partitions` (default: all) whose time is at or after `since`, and before
+    `until`. Both take a datetime with a time zone, a timedelta before now, or milliseconds since 1970. The
+    offsets are fixed when the table is created, and it can be read repeatedly.
 
     `expected_filter` is a hint that removes no rows: a pyarrow expression on `_partition`, `_offset` and
     `_timestamp` that your queries will use. A small selection, by this hint or by `since`, is fetched once,
@@ -184,7 +183,7 @@ class TopicTable:
         table's own option for this view."""
         is_latest = self._is_latest if latest is None else latest
         scan = partial(self._scan, is_latest=is_latest)
-        _create_view(connection, name, self.schema, scan, is_latest=is_latest)
+        _create_view(connection, name, self.schema, scan, len(self._ranges), is_latest=is_latest)
 
     def _describe(
         self,
@@ -208,11 +207,10 @@ class TopicTable:
     def _select_offsets(self, client: Client, partitions: list[TopicPartition], times: TimeRange) -> None:
         whole, self._withheld = _committed_ranges(client, partitions)
         rest = {} if times.until_ms is None else _from_time(client, whole, times.until_ms)
-        ranges = {**whole, **{each: range(whole[each].start, it.start) for each, it in rest.items()}}
+        ends, self._stats.records_sampled = times.ends(client, self._reader, rest)
+        ranges = {each: range(it.start, ends.get(each, it.stop)) for each, it in whole.items()}
         self._ranges = _from_time(client, ranges, times.since_ms) if times.since_ms else ranges
-        self._times, self._cut_off = times, CutOff(times, rest, is_compacted=self._is_compacted)
-        self._cut_off.search(client, self._reader)
-        self._stats.records_sampled += self._cut_off.records_sampled
+        self._times, self._has_later_records = times, self._stats.records_sampled > 0
 
     def _checked_for_pandas(
         self, schema: pa.Schema, batches: Generator[pa.RecordBatch, None, None]
@@ -252,11 +250,9 @@ class TopicTable:
                 narrow = _filled(new_sample(), held.batches)
                 if short == self._ranges or narrow.is_conclusive():
                     self._held, self._unread_held = held, fetched
-                    self._split_keys = SplitKeys(held.batches)
                     return narrow
         batches = self._reader.sample(client, self._ranges)
         self._stats.records_sampled += sum(map(len, batches))
-        self._split_keys = SplitKeys(batches)
         return _filled(new_sample(), batches)
 
     def _whole(self) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
@@ -289,7 +285,7 @@ class TopicTable:
             tempfile.TemporaryDirectory(prefix="streamkeep-") as spill,
             duckdb.connect(config={"temp_directory": spill, "arrow_lossless_conversion": True}) as connection,
         ):
-            _create_view(connection, "latest", carried, scan, is_latest=True)
+            _create_view(connection, "latest", carried, scan, len(self._ranges), is_latest=True)
             rows = connection.sql("from latest").project(", ".join(map(quoted, schema.names)))
             try:
                 for batch in rows.to_arrow_reader(_LATEST_BATCH_ROWS):
@@ -320,15 +316,21 @@ class TopicTable:
         self._unreported.add(decoder)
         reads_on = is_latest and self._may_lose_values
         try:
+            if skips and self._has_later_records:
+                raise InvalidRequestError(
+                    f"topic {self._topic} is compacted and has records after `until`, which may have "
+                    "replaced the values of that time; leave out `until`, and filter other topics by "
+                    "_timestamp"
+                )
             with self._connect() as client:
                 self._check_same_topic(client)
                 ranges = _pruned(client, self._ranges, predicate)
                 self._count(offsets_skipped=_size(self._ranges) - _size(ranges))
                 self._warn_of_text(predicate)
                 self._warn_of_transactions(ranges, {} if reads_on else self._withheld)
-                for notice in self._cut_off.notices(ranges):
-                    self._notify(notice)
-                checks = self._checks(predicate, is_latest=is_latest)
+                checks: list[_Check] = (
+                    [KeySchemas(self._columns.formats.key_view()).notice] if is_latest else []
+                )
                 yield from self._decode(client, ranges, decoder, checks)
                 if reads_on:
                     now, withheld = _committed_ranges(client, list(self._ranges))
@@ -341,14 +343,6 @@ class TopicTable:
             raise
         finally:
             self._report(decoder)
-
-    def _checks(self, predicate: Predicate | None, *, is_latest: bool) -> list[_Check]:
-        checks: list[_Check] = []
-        if is_latest:
-            checks += [self._split_keys.notice, KeySchemas(self._columns.formats.key_view()).notice]
-        if (since_ms := self._times.since_ms) and (predicate is None or predicate.earliest_ms() < since_ms):
-            checks.append(self._times.early_notice)
-        return checks
 
     def _report(self, decoder: Decoder) -> None:
         with suppress(KeyError):  # Another thread has reported it.
@@ -387,7 +381,9 @@ class TopicTable:
         else:
             arrivals = self._reader.read(client, ranges)
         with closing(arrivals):
-            for batches in arrivals:
+            for arrived in arrivals:
+                if not (batches := list(filter(None, map(self._times.select, arrived)))):
+                    continue
                 for check in list(checks):
                     if notice := check(batches):
                         self._notify(notice)
@@ -409,7 +405,13 @@ class TopicTable:
 
 
 def _create_view(
-    connection: DuckDBPyConnection, name: str, schema: pa.Schema, scan: Scan, *, is_latest: bool
+    connection: DuckDBPyConnection,
+    name: str,
+    schema: pa.Schema,
+    scan: Scan,
+    partitions: int,
+    *,
+    is_latest: bool,
 ) -> None:
     from streamkeep.tables.pushdown import PushdownDataset
 
@@ -419,14 +421,15 @@ def _create_view(
     connection.register(log, PushdownDataset(pa.schema([TOMBSTONE, STORED_KEY, *schema]), scan))
     # A window function finds each key's last record, because DuckDB can spill it to disk, and knows which
     # filters may be pushed below it.
-    only_latest = (
-        f"where {key} is not null "
-        f"qualify row_number() over (partition by _partition, {key} order by _offset desc) = 1 "
-        f"and not {tombstone}"
-    )
+    rows = f"from {quoted(log)}"
+    if is_latest:
+        last = "qualify row_number() over (partition by {} order by {}) = 1"
+        rows += f" where {key} is not null {last.format(f'_partition, {key}', '_offset desc')}"
+        if partitions > 1:  # A key that has moved to an added partition has a last record in both.
+            rows = f"from ({rows}) {last.format(key, '_timestamp desc, _partition desc')}"
+        rows += f" and not {tombstone}"
     connection.execute(
-        f"create or replace temporary view {quoted(name)} as "  # noqa: S608
-        f"select * exclude ({tombstone}, {key}) from {quoted(log)} {only_latest if is_latest else ''}"
+        f"create or replace temporary view {quoted(name)} as select * exclude ({tombstone}, {key}) {rows}"
     )
 
 

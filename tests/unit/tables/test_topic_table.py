@@ -336,3 +336,11 @@ def test_a_copy_keeps_fields_that_the_sample_missed(cluster, client) -> None:
     assert "rare" not in table.schema.names
     send(client, copy := cluster.topic(), table, key="n")
     assert [(each.key, each.value) for each in cluster.records(copy)] == [(b"1", value) for value in values]
+
+
+def test_a_key_that_pandas_has_turned_into_floats_is_refused_until_it_is_declared(cluster, client) -> None:
+    topic, frame = cluster.topic(), pandas.DataFrame({"id": [7, None]})
+    with pytest.raises(ValueError, match="whole numbers as floats"):
+        send(client, topic, frame, key="id")
+    send(client, topic, frame, key="id", columns={"id": "integer"})
+    assert [each.key for each in cluster.records(topic)] == [b"7", None]
