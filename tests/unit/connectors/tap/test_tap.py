@@ -2,6 +2,7 @@ import json
 import os
 import secrets
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -40,7 +41,10 @@ class Tap:
 
     def source(self, script, protocol="singer", **settings):
         script = {"notes": str(self._notes), "discover": [CATALOGS[protocol]]} | script
-        source = TapSource(**{"command": COMMAND, "protocol": protocol, "settings": script} | settings)
+        source = TapSource(
+            **{"command": COMMAND, "protocol": protocol, "settings": script, "on_second_copy": "append"}
+            | settings
+        )
         source.context = Context(name="c", id=secrets.token_hex(8), client=None)
         return source
 
@@ -239,3 +243,38 @@ async def test_a_catalog_file_and_a_tap_that_has_run_without_methods_get_none(ta
     for _ in range(2):
         await tap.run({"discover": [catalog]}, catalog=str(file) if is_file else None, interval_seconds=0)
         assert tap.given["catalog"]["streams"][0]["metadata"][0]["metadata"] == metadata
+
+
+@pytest.mark.parametrize("protocol", ["singer", "airbyte"])
+async def test_the_topic_of_a_stream_with_a_key_is_compacted_unless_streams_may_share_it(tap, protocol):
+    rows = [{"type": "RECORD", "record": {"stream": "b", "namespace": "n", "data": {"user": {"id": 1}}}}]
+    script = {"read": [SCHEMA, record(1)] if protocol == "singer" else rows}
+    source = tap.source(script, protocol)
+    (topic,) = [each.topic async for batch in source.read("", None) for each in batch.records]
+    assert source.topic_spec(topic).settings == {"cleanup_policy": "compact"}
+    assert source.topic_spec("c.other").settings == {}
+    source.context.routed = lambda _topic: "all"
+    assert source.topic_spec(topic).settings == {}
+
+
+@pytest.mark.parametrize(
+    ("protocol", "stream", "is_repeated"),
+    [
+        ("singer", {"stream": "a"}, True),
+        ("singer", {"stream": "a", "key_properties": ["id"]}, False),
+        ("singer", {"stream": "a", "replication_key": "at"}, False),
+        ("airbyte", {"name": "a"}, True),
+        *(("airbyte", each, False) for each in AIRBYTE_STREAMS),
+    ],
+)
+async def test_a_stream_without_a_key_and_a_cursor_is_read_only_once(tap, protocol, stream, is_repeated):
+    catalog = {"streams": [stream]}
+    script = {"discover": [catalog if protocol == "singer" else {"type": "CATALOG", "catalog": catalog}]}
+    source = tap.source(script, protocol, on_second_copy="stop")
+    refusal = pytest.raises(Refused, match=r"'a'.*on_second_copy") if is_repeated else nullcontext()
+    with refusal:
+        await source.check()
+    source.context.once = True
+    (batch,) = [each async for each in source.read("", None)]
+    with refusal:
+        await anext(source.read("", batch.offset))

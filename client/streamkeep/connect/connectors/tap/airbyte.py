@@ -41,6 +41,10 @@ class Airbyte(Protocol):
             "streams": [_configured(stream) for stream in offered if not streams or _name(stream) in streams]
         }
 
+    def repeated_streams(self, catalog: Any) -> list[str]:
+        full = (each for each in catalog["streams"] if each.get("sync_mode") == "full_refresh")
+        return [_name(each["stream"]) for each in full if not each.get("primary_key")]
+
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
         """Prepare for a run of the Airbyte source, and return the saved state to pass to it.
 

@@ -32,7 +32,7 @@ class Offset(TypedDict):
 
 class Checkpoints:
     """Groups the output of one run of a tap (a Singer or Airbyte extractor program) into batches of records,
-    each with the offset from which to resume."""
+    each with the offset from which to resume. It adds to `keyed_topics` those whose records have keys."""
 
     def __init__(
         self,
@@ -41,8 +41,10 @@ class Checkpoints:
         state: str | None,
         max_bytes: int,
         *,
+        keyed_topics: set[str],
         chooses_methods: bool = False,
     ) -> None:
+        self._keyed_topics = keyed_topics
         self._chooses_methods = chooses_methods
         self._protocol = protocol
         self._prefix = prefix
@@ -64,7 +66,9 @@ class Checkpoints:
                 self._state = text
                 return self.flush()
             case Row(stream, value, key):
-                self._records.append(Record(self._topic(stream), value, key))
+                self._records.append(Record(topic := self._topic(stream), value, key))
+                if key is not None:
+                    self._keyed_topics.add(topic)
                 self._bytes += len(value) + _RECORD_OVERHEAD_BYTES
         return self.flush() if self._bytes >= self._max_bytes else None
 

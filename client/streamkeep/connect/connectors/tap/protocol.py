@@ -55,6 +55,10 @@ class Protocol(ABC):
         """
 
     @abstractmethod
+    def repeated_streams(self, catalog: Any) -> list[str]:
+        """Return the selected streams that every run reads in full, and whose rows have no key."""
+
+    @abstractmethod
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
         """Prepare for a run of the tap, and return the state (resume position) to pass to it.
 

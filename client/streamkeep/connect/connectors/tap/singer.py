@@ -35,6 +35,9 @@ class Singer(Protocol):
             _mark(stream, selected=not streams or not _names(stream).isdisjoint(streams))
         return catalog
 
+    def repeated_streams(self, catalog: Any) -> list[str]:
+        return [min(_names(each)) for each in catalog.get("streams", ()) if _is_repeated(each)]
+
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:  # noqa: ARG002
         """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it."""
         # The extractor decides for itself whether to resume, and its SCHEMA messages name the key fields.
@@ -66,6 +69,16 @@ class Singer(Protocol):
 
 def _names(stream: dict[str, Any]) -> set[str]:
     return {stream[name] for name in ("stream", "tap_stream_id") if name in stream}
+
+
+def _is_repeated(stream: dict[str, Any]) -> bool:
+    entries = (each["metadata"] for each in stream.get("metadata", ()) if not each.get("breadcrumb"))
+    own: dict[str, Any] = next(entries, {})
+    method = own.get("forced-replication-method") or own.get("replication-method")
+    key = stream.get("key_properties") or own.get("table-key-properties") or own.get("view-key-properties")
+    return (
+        bool(own.get("selected")) and not key and (method or stream.get("replication_method")) == "FULL_TABLE"
+    )
 
 
 def _mark(stream: dict[str, Any], *, selected: bool) -> None:

@@ -10,12 +10,13 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from streamkeep.connect import Batch, Refused, Source
+from streamkeep.connect import Batch, Refused, Source, TopicSpec
 from streamkeep.connect.connectors.tap.airbyte import Airbyte
 from streamkeep.connect.connectors.tap.checkpoints import Checkpoints, Offset
 from streamkeep.connect.connectors.tap.process import MAX_LINE_BYTES, Program
 from streamkeep.connect.connectors.tap.protocol import MALFORMED, decode_verbatim
 from streamkeep.connect.connectors.tap.singer import Singer, choose_methods
+from streamkeep.connect.second_copies import OnSecondCopy
 from streamkeep.datatypes.values import encode
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.clock import RealClock
@@ -50,6 +51,8 @@ class TapSource(Source[Offset]):
     buffer_bytes: int = 64 * MIB
     """How many bytes of records to buffer while waiting for the tap's next STATE message. Beyond that,
     records are written without a new state, so a failure duplicates them."""
+    on_second_copy: OnSecondCopy = "stop"
+    """Whether every run may append all rows of a stream that has neither a key nor a cursor."""
 
     identity_settings = ("command", "settings", "topic_prefix")
 
@@ -72,13 +75,22 @@ class TapSource(Source[Offset]):
                 "and idle_timeout_seconds and buffer_bytes must be positive"
             )
         self._protocol = Airbyte() if self.protocol == "airbyte" else Singer()
+        self._keyed_topics: set[str] = set()
+
+    def topic_spec(self, topic: str) -> TopicSpec:
+        """Compact a stream that has a key, so that a row which is sent again replaces itself. A route that
+        drops the stream's name may merge streams, whose equal keys must not replace each other.
+        """
+        stream = topic.removeprefix(f"{self.topic_prefix or self.context.name}.")
+        is_table = topic in self._keyed_topics and self.context.routed(topic).endswith(stream)
+        return TopicSpec(settings={"cleanup_policy": "compact"} if is_table else {})
 
     async def check(self) -> None:
         """Run the Singer or Airbyte program's connection check, if it has one, and prepare its catalog of
         streams."""
         if self._protocol.check_arguments:
             await self._output(self._protocol.check_arguments)
-        await self._prepare(None, resumes=False)
+        await self._prepare(None, resumes=False, chooses_methods=self.protocol == "singer")
 
     async def read(self, part: str, offset: Offset | None) -> AsyncIterator[Batch[Offset]]:  # noqa: ARG002
         """Run the Singer or Airbyte program once and yield its records, unless the last run finished less
@@ -103,6 +115,7 @@ class TapSource(Source[Offset]):
             self.topic_prefix or self.context.name,
             state,
             self.buffer_bytes,
+            keyed_topics=self._keyed_topics,
             chooses_methods=chooses_methods,
         )
         async with aclosing(self._program().lines(self._protocol.read_arguments, files)) as lines:
@@ -132,10 +145,17 @@ class TapSource(Source[Offset]):
             catalog = await self._catalog()
             if chooses_methods and self.discover and not self.catalog:
                 choose_methods(catalog)
+            repeated = self._protocol.repeated_streams(catalog) if catalog else []
             state = self._protocol.begin(catalog, state, resumes=resumes)
         except MALFORMED as error:
             origin = self.catalog or "the output of discovery"
             raise Refused(f"{origin} is not a catalog of protocol = {self.protocol!r}: {error!r}") from None
+        if repeated and self.on_second_copy == "stop" and not (resumes and self.context.once):
+            raise Refused(
+                f"the streams {repeated} have neither a key nor a cursor, so every run would add all their "
+                "rows again. Leave them out of `streams`, give them either in `catalog`, or set "
+                'on_second_copy = "append"'
+            )
         files = {
             "config": encode(self.settings),
             "catalog": catalog and encode(catalog),
