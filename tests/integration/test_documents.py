@@ -36,7 +36,7 @@ def test_the_guide_to_streams_does_what_it_says(typist: Typist) -> None:
 
 @pytest.mark.process
 def test_the_guide_to_connect_does_what_it_says(typist: Typist) -> None:
-    assert "****" in typist.follow("docs/guides/connect.md")["cat out/charges/*.jsonl"]
+    assert '{"id":1,"total"' in typist.follow("docs/guides/connect.md")["cat out/charges/*.jsonl"]
 
 
 @pytest.mark.process

@@ -133,13 +133,6 @@ class TopicSpec:
     settings: Mapping[str, str] = field(default_factory=dict)
 
 
-class Origin(NamedTuple):
-    """Where a registered schema is, and what it calls its record. Either is empty if it is not known."""
-
-    subjects: tuple[str, ...] = ()
-    record_name: str = ""
-
-
 class Columns(NamedTuple):
     """All the fields that some records of a topic have, according to a table, a header row or a schema."""
 
@@ -150,7 +143,8 @@ class Columns(NamedTuple):
     """The database table, if the records come from one."""
     aliases: frozenset[str] = frozenset()
     """The earlier names by which transforms still find fields."""
-    origin: Origin = Origin()
+    record_name: str = ""
+    """What their schema calls the records, if it does."""
 
 
 class Partition(NamedTuple):

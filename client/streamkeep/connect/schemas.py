@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 from streamkeep.connect.connector import PlannedSink, Secret
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused, Rejected
-from streamkeep.connect.records import DecodedRecord, JsonKey, Origin, Record
+from streamkeep.connect.records import DecodedRecord, JsonKey, Record
 from streamkeep.datatypes.declarations import ANY, TYPES_HEADER, ColumnType, types_header
 from streamkeep.datatypes.field_changes import NO_CHANGES
 
@@ -117,9 +117,9 @@ class SchemaDecoder:
     def __call__(self, record: Record) -> Record:
         return self._decoded(record, partial(self._follower, record.topic))
 
-    def origin(self, record: Record) -> Origin:
-        """Return the origin of the value of a stored record that it has decoded."""
-        return Origin(*self._follower(record.topic, "value").origin(record.value or b""))
+    def record_name(self, record: Record) -> str:
+        """Return what the schema calls the value of a stored record that it has decoded."""
+        return self._follower(record.topic, "value").record_name(record.value or b"")
 
     def older_forms(self, record: Record) -> list[Record]:
         """Return the other forms that a record has had while other versions were the newest. It blocks."""
@@ -182,7 +182,6 @@ def schema_decoder(
     context: Context,
     hidden: Collection[str] = (),
     *,
-    learns_origins: bool = False,
     decoding: Decoding = AS_NEWEST,
 ) -> SchemaDecoder | None:
     """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused.
@@ -207,7 +206,6 @@ def schema_decoder(
         reader = JsonReader(
             sink.schema_registry,
             traced_names=hidden,
-            learns_origins=learns_origins,
             traces_all=sink.traces_schemas,
             **access,
             timeout_ms=TIMEOUT_MS,

@@ -1,5 +1,6 @@
 """A files source that has stored no columns, as after an upgrade, learns them from the files it has read."""
 
+from contextlib import suppress
 from itertools import count
 
 import pyarrow as pa
@@ -38,10 +39,9 @@ def deliver(cluster, definition, tmp_path, kind):
 
 
 @both_formats
-async def test_similar_kinds_of_files_continue_with_a_notice(deliver, caplog):
+async def test_the_kinds_of_files_that_were_read_before_continue(deliver):
     await deliver("id name ssn", "id name phone", masks=False)
     assert len(await deliver("id name ssn", "id name phone")) == 4
-    assert "['phone']" in caplog.text
 
 
 @both_formats
@@ -84,7 +84,8 @@ async def test_an_earlier_file_whose_columns_are_unknown_is_reported(deliver, tm
         (tmp_path / f"0.{kind}").unlink()
     elif fate == "replaced":
         WRITERS[kind](pa.table({"other": [1]}), tmp_path / f"0.{kind}")
-    await deliver("employee grade site floor ssn")
+    with suppress(Refused):  # A replacement lacks the masked column, and has a new one.
+        await deliver("employee grade site floor ssn")
     is_reported = f"the columns of ['0.{kind}'] are unknown" in caplog.text
     assert is_reported == (kind == "parquet" and fate != "kept")
 

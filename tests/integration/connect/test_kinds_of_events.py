@@ -1,4 +1,4 @@
-"""A masking sink tells a second kind of event from a renamed column, and `keep` needs no such judgement."""
+"""A masking sink asks whether a second kind of event has a renamed column, and `keep` needs no answer."""
 
 import asyncio
 import json
@@ -7,10 +7,9 @@ import pytest
 
 from streamkeep import Producer
 from streamkeep.connect import Refused, testing
-from streamkeep.connect.records import Origin
 from streamkeep.connect.settings.fields import FieldRules
-from streamkeep.connect.settings.layouts import Seen, likely_renames, missing_kept, possible_renames
-from streamkeep.connect.settings.transforms import Keep, Mask, Rename
+from streamkeep.connect.settings.layouts import Seen, missing_kept
+from streamkeep.connect.settings.transforms import Keep, Rename
 from streamkeep.connect.tasks import field_watch
 from streamkeep.serializers.registry.json_writer import JsonWriter
 from tests.integration.connect.test_schemas import json_rows, registry
@@ -55,45 +54,24 @@ async def deliver(cluster, registry, tmp_path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_another_subject_with_another_record_name_passes_and_a_later_rename_does_not(deliver, kind):
+async def test_another_kind_passes_once_it_is_called_unrelated_and_a_later_rename_does_not(deliver, kind):
     await deliver(kind, "created", "Created", "email")
-    rows = await deliver(kind, "deleted", "Deleted", "reason")
-    assert [each.get("email") or each["reason"] for each in rows] == ["****", "private"]
+    with pytest.raises(Refused, match="'reason'"):
+        await deliver(kind, "deleted", "Deleted", "reason")
+    rows = await deliver(kind, "deleted", "Deleted", "reason", MASK | {"unrelated": ["reason"]})
+    assert [each.get("email") or each["reason"] for each in rows] == ["****", "private", "private"]
     with pytest.raises(Refused, match=r"'contact'.*`keep`"):
         await deliver(kind, "created", "Created", "contact")
 
 
-@pytest.mark.parametrize(
-    "later",
-    [
-        ("JSON", "created", "Deleted", "reason"),
-        ("JSON", "deleted", "Created", "reason"),
-        ("JSON", "deleted", "", "reason"),
-        ("JSON", "deleted", "Deleted", "e_mail"),
-    ],
-    ids=["same subject", "same name", "no name", "respelled"],
-)
-async def test_any_other_schema_is_still_compared(deliver, later):
-    await deliver("JSON", "created", "Created", "email")
-    with pytest.raises(Refused, match=repr(later[-1])):
-        await deliver(*later)
-
-
-async def test_a_layout_that_was_stored_without_its_origin_is_still_compared(deliver, monkeypatch):
+async def test_the_columns_that_the_last_release_stored_are_known(deliver, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(field_watch, "_as_stored", lambda seen: {"layouts": [each.layout for each in seen]})
-        await deliver("AVRO", "created", "Created", "email")
-    with pytest.raises(Refused, match="'reason'"):
+        earlier.setattr(field_watch.FieldWatch, "_bounded", lambda _watch, names: list(names & {"email"}))
         await deliver("AVRO", "deleted", "Deleted", "reason")
-
-
-async def test_a_column_that_another_kind_has_too_gets_a_notice_when_it_replaces_a_hidden_one(
-    deliver, caplog
-):
-    await deliver("JSON", "deleted", "Deleted", "reason")
-    await deliver("JSON", "created", "Created", "email")
-    await deliver("JSON", "created", "Created", "reason")
-    assert "['reason']" in caplog.text
+        await deliver("AVRO", "created", "Created", "email")
+    assert len(await deliver("AVRO", "deleted", "Deleted", "reason")) == 3
+    with pytest.raises(Refused, match="'contact'"):
+        await deliver("AVRO", "created", "Created", "contact")
 
 
 @pytest.mark.parametrize("transform", [KEEP, [MASK, KEEP]], ids=["alone", "after a mask"])
@@ -117,16 +95,16 @@ async def test_a_listed_field_that_vanishes_gets_a_notice(deliver, caplog, kind)
 @pytest.mark.parametrize(
     ("origin", "field", "is_missing"),
     [
-        (Origin(("v1",), "v1.Refund"), "reason", False),
-        (Origin(("v2",), "v2.User"), "place", True),
-        (Origin(), "place", True),
-        (Origin(("v1",), "v1.User"), "town", False),
+        ("v1.Refund", "reason", False),
+        ("v2.User", "place", True),
+        ("", "place", True),
+        ("v1.User", "town", False),
     ],
     ids=["another message of the subject", "another namespace", "no name", "renamed back"],
 )
 def test_a_listed_field_is_missed_only_in_records_that_may_have_had_it(origin, field, is_missing):
     rules = FieldRules([Rename({"town": "city"}), Keep(frozenset({"id", "city"}))])
-    first = Seen({"id": "", "city": ""}, Origin(("v1",), "v1.User"))
+    first = Seen({"id": "", "city": ""}, "v1.User")
     assert missing_kept(rules, [first], Seen({"id": "", field: ""}, origin)) == (
         {"city"} if is_missing else set()
     )
@@ -137,11 +115,3 @@ async def test_a_notice_is_posted_again_for_new_columns_but_not_for_known_ones(d
     for field in ("place", "city", "place", "town", "village", "town"):
         await deliver("JSON", field, "", field, keep)
     assert caplog.text.count("no longer have the column 'city'") == 2
-
-
-def test_what_only_the_names_of_schemas_let_pass_gets_a_notice():
-    rules = FieldRules([Mask(frozenset({"email", "phone"}))])
-    first = Seen(dict.fromkeys(["id", "at", "email"], ""), Origin(("v1",), "v1.User"))
-    second = Seen(dict.fromkeys(["id", "at", "email_address", "phone"], ""), Origin(("v2",), "v2.User"))
-    assert list(likely_renames(rules, [first], second)) == []
-    assert possible_renames(rules, [first], second) == {"email": ["email_address"]}

@@ -65,14 +65,14 @@ async def test_a_renamed_column_is_never_published(deliver, before, after, new):
     await deliver(*before)
     with pytest.raises(Refused, match=f"'{new}'"):
         await deliver(after, unrelated=["note"])
-    rows = await deliver(fields=["ssn", new], unrelated=["note"])
+    rows = await deliver(fields=["ssn", new], unrelated=after.split())
     assert len(rows) == len(before) + 1 and f"clear {new}" not in str(rows)
 
 
 @pytest.mark.parametrize(
     "layouts",
     [
-        ["id name ssn", "order total day", "id total day shop"],
+        ["order total day", "id name ssn", "id total day"],
         ["id name ssn", "ssn name id", "id name", "id name ssn note"],
         ["id name note ssn", "id name ssn", "id name note"],
         ["id name phone", "id name ssn", "id name phone"],
@@ -94,6 +94,6 @@ async def test_another_hidden_column_does_not_conceal_a_respelled_one(deliver):
 @pytest.mark.parametrize(
     "other_kinds", [[], ["year wage employer note"]], ids=["alone", "after another kind"]
 )
-async def test_a_new_column_in_another_place_gets_a_notice(deliver, caplog, other_kinds):
-    assert len(await deliver(*other_kinds, "id ssn name", "id name note")) == len(other_kinds) + 2
-    assert "['note']" in caplog.text
+async def test_a_new_column_in_another_place_is_not_published(deliver, other_kinds):
+    with pytest.raises(Refused, match="'tax'"):
+        await deliver(*other_kinds, "id ssn name", "id name tax")

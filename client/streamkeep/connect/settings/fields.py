@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from difflib import SequenceMatcher, get_close_matches
+from difflib import SequenceMatcher
 from itertools import chain
 from typing import NamedTuple
 
@@ -68,7 +68,7 @@ class FieldRules:
 
     def is_harmless(self, name: str) -> bool:
         """Return whether the user has decided about this input field. `keep` decides about every field."""
-        return self._has_keep or name in self._harmless
+        return self._has_keep or name in self._harmless or "*" in self._harmless
 
     def exposes(self, name: str) -> bool:
         """Return whether the input field's value is published, assuming that custom transforms keep it."""
@@ -77,6 +77,9 @@ class FieldRules:
     def hides(self, name: str) -> bool:
         """Return whether the input field is masked or dropped, assuming that custom transforms keep it."""
         return isinstance(self._remover(name), Mask | Drop)
+
+    def masks(self, name: str) -> bool:
+        return isinstance(self._remover(name), Mask)
 
     def final_name(self, name: str) -> str:
         """Return what the input field is called after every `rename`."""
@@ -94,22 +97,20 @@ class FieldRules:
                 return each
         return None
 
-    def unmatched_in(
-        self, topics: Mapping[str, Collection[str]], *, only_misspelled: bool = False
-    ) -> list[str]:
+    def unmatched_in(self, topics: Mapping[str, Collection[str]]) -> list[str]:
         """Like `unmatched`, given each topic's fields. A table's own list must match that table."""
-        messages = self.unmatched(chain.from_iterable(topics.values()), only_misspelled=only_misspelled)
+        messages = self.unmatched(chain.from_iterable(topics.values()))
         for topic, names in sorted(topics.items()):
             with suppress(Refused):  # The connector may no longer read this topic.
-                own = self.of(topic).unmatched(names, only_misspelled=only_misspelled)
+                own = self.of(topic).unmatched(names)
                 messages += [f"in {topic}, {each}" for each in own]
         return messages
 
-    def unmatched(self, names: Iterable[str], *, only_misspelled: bool = False) -> list[str]:
+    def unmatched(self, names: Iterable[str]) -> list[str]:
         """Return a message for each field that a transform names and that the input fields do not provide.
 
-        With `only_misspelled`, a field counts only if there is one of a similar name. The rules for one
-        topic check only the lists for its table, and those for all records only the other transforms.
+        The rules for one topic check only the lists for its table, and those for all records only the other
+        transforms.
         """
         present, messages = set(names), []
         for given, each in zip(self._given, self._transforms, strict=True):
@@ -122,8 +123,6 @@ class FieldRules:
                 f"the transform '{type(each).__name__.lower()}' names the field '{name}', which the records "
                 f"do not have{suggestion(name, sorted(present))}"
                 for name in sorted(set(each.fields) - present if is_checked else ())
-                if not only_misspelled
-                or get_close_matches(name.lower(), [*map(str.lower, present - self.named)])
             ]
             if isinstance(each, Rename):
                 present = {each.fields.get(name, name) for name in present}
@@ -132,6 +131,16 @@ class FieldRules:
             elif isinstance(each, Keep):
                 present.intersection_update(each.fields)
         return messages
+
+    def possible_escapes(self, known: Set[str], names: Set[str]) -> list[Escape]:
+        """Return the new, visible fields of a record that lacks a hidden one. Any of them may be that field.
+
+        `known` has the fields of the topic's earlier records, and `names` those of this one.
+        """
+        absent = (self.hidden & known) - names
+        return [
+            Escape(min(absent), it) for it in sorted(names - known) if absent and not self.is_harmless(it)
+        ]
 
     def escapes(self, before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[Escape]:
         """Yield each hidden column that is gone, if a new, visible column has its place.

@@ -194,7 +194,7 @@ class Drop(_RowTransform):
     fields: frozenset[str]
     """The names of the fields to remove."""
     unrelated: frozenset[str] = frozenset()
-    """New columns that have the place of one of `fields`, but are not that column under a new name."""
+    """New fields that are not one of `fields` under another name. `"*"` stands for all."""
 
     def edit(self, row: Row) -> Row:
         return {name: value for name, value in row.items() if name not in self.fields}
@@ -209,7 +209,7 @@ class Mask(_RowTransform):
     replacement: str | int = "****"
     """The value to write in place of each masked value."""
     unrelated: frozenset[str] = frozenset()
-    """New columns that have the place of one of `fields`, but are not that column under a new name."""
+    """New fields that are not one of `fields` under another name. `"*"` stands for all."""
 
     def edit(self, row: Row) -> dict[str, Any]:
         return row | {name: self.replacement for name in self.fields if row.get(name, _NULL) != _NULL}

@@ -1,37 +1,32 @@
-"""Reports a transform's field that the input lacks, and refuses a hidden column that seems to be renamed."""
+"""Reports a transform's field that the input lacks, and refuses a hidden one that may have been renamed."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
 from itertools import repeat
 from typing import Any
+
+import msgspec
 
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
-from streamkeep.connect.records import Columns, DecodedRecord, Origin, Record
+from streamkeep.connect.records import Columns, DecodedRecord, Record
 from streamkeep.connect.settings.fields import Escape, FieldRules
-from streamkeep.connect.settings.layouts import (
-    Seen,
-    likely_renames,
-    missing_kept,
-    possible_renames,
-    remembered,
-)
+from streamkeep.connect.settings.layouts import Seen, missing_kept, remembered
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
-from streamkeep.datatypes.values import decode_object
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
+from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
 
 _SUBJECT = "transforms"
-_SAMPLED_RECORDS = 1_000
 _MAX_REMEMBERED = 1_000
 _MAX_COLUMNS = 2_000
+_MAX_NAMES = 2_000
+_MAX_NAME = 200
+_NAMES_SHOWN = 20
+_FIELDS = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 def columns_store(context: Context) -> OffsetStore:
@@ -63,7 +58,8 @@ class FieldWatch:
         self._context = context
         self._topics = topics
         self._checked: set[Columns] = set()
-        self._has_sampled = False
+        self._names: dict[OffsetKey, set[str]] = {}
+        """The fields that each topic is known to have had."""
 
     async def recall(self, source: HasColumns, offset: Any) -> None:
         """Learn what the source read before it stored any columns. That is published, so it stops nothing."""
@@ -74,9 +70,8 @@ class FieldWatch:
         for each in dict.fromkeys(await source.columns_before(offset)):
             if len(each.types) <= _MAX_COLUMNS:
                 known = stored.setdefault((each.topic, ""), {"types": {}, "matched": [], "layouts": []})
-                await self._report_possible_renames(each, earlier := _seen_in(known))
-                known |= _as_stored(remembered(earlier, Seen(dict(each.types))))
-                known["matched"] = sorted(self._rules.named & {*known["matched"], *dict(each.types)})
+                known |= _as_stored(remembered(_seen_in(known), Seen(dict(each.types))))
+                known["matched"] = self._bounded({*known["matched"], *dict(each.types)})
         if stored:
             await store.write(stored)
 
@@ -84,51 +79,61 @@ class FieldWatch:
         """Post notices, or raise Refused. `layouts` are those of the records whose columns are known."""
         if not (records and self._rules.named):
             return
-        if new := [
+        new = [
             it for it in dict.fromkeys(layouts) if it not in self._checked and len(it.types) <= _MAX_COLUMNS
-        ]:
-            await self._compare(new)
+        ]
+        if new:
+            await self._compare(new, are_declared=True)
             self._checked = {*new, *(self._checked if len(self._checked) < _MAX_REMEMBERED else ())}
-        if not (self._checked or self._has_sampled):
-            self._has_sampled = True
-            self._warn_of_lookalikes(records[:_SAMPLED_RECORDS])
+        if found := list(dict.fromkeys(self._with_new_fields(records))):
+            await self._compare(found, are_declared=False)
 
-    async def _compare(self, layouts: list[Columns]) -> None:
+    def _with_new_fields(self, records: Sequence[Record]) -> Iterator[Columns]:
+        """Yield the fields of each record that has one which nothing has declared or shown so far."""
+        for record in records:
+            changes = _changes_of(record)
+            if not record.value or changes.wrapper or _table_of(dict(record.headers)):
+                continue
+            try:
+                fields = _FIELDS.decode(record.value)
+            except (ValueError, TypeError, RecursionError):
+                continue  # A built-in transform rejects it.
+            if not fields.keys() <= self._names.get((record.topic, ""), set()):
+                yield Columns(record.topic, tuple(zip(fields, repeat(""))), aliases=_aliases_in(changes))
+
+    async def _compare(self, layouts: list[Columns], *, are_declared: bool) -> None:
         store = columns_store(self._context)
         before = await store.read(isolation="read_uncommitted")
-        stored = dict(before)
+        stored, names = dict(before), dict[OffsetKey, set[str]]()
         for each in layouts:
             key, types = (each.topic, each.table), dict(each.types)
-            known = stored.get(key, {"types": {}, "matched": []})
-            earlier, latest = _seen_in(known), Seen(types, each.origin)
+            known = stored.setdefault(key, {"types": {}, "matched": []})
+            if key not in names:  # Another task may have overwritten what this one has stored.
+                names[key] = _names_in(known).union(self._names.get(key, ()))
+            present = {*types, *each.aliases}
             if each.table:
                 _refuse(each, self._rules.escapes(known["types"], types))
             else:
-                _refuse(each, likely_renames(self._rules, earlier, latest))
-                await self._report_possible_renames(each, earlier)
-            await self._report_missing(each, [*earlier, Seen(known["types"])] if each.table else earlier)
-            stored[key] = {
-                "types": types,
-                "matched": sorted(self._rules.named & {*known["matched"], *types, *each.aliases}),
-                **_as_stored([] if each.table else remembered(earlier, latest)),
-            }
+                _refuse(each, self._rules.possible_escapes(names[key], present))
+            names[key] |= present
+            if are_declared:
+                earlier = _seen_in(known)
+                await self._report_missing(each, [*earlier, Seen(known["types"])] if each.table else earlier)
+                seen = [] if each.table else remembered(earlier, Seen(types, each.record_name))
+                stored[key] = {"types": types, **_as_stored(seen)}
+        stored |= {key: stored[key] | {"matched": self._bounded(found)} for key, found in names.items()}
         if changed := {key: each for key, each in stored.items() if each != before.get(key)}:
             await store.write(changed)
+        self._names |= {key: _names_in(stored[key]) for key in names}
         await self._report_unmatched(stored)
 
-    async def _report_possible_renames(self, columns: Columns, earlier: Sequence[Seen]) -> None:
-        latest = Seen(dict(columns.types), columns.origin)
-        for old, new in possible_renames(self._rules, earlier, latest).items():
-            if old not in columns.aliases:
-                await self._context.notices.post(
-                    f"hidden:{old}",
-                    f"some records of {columns.topic} lack the masked or dropped column {old!r}. If it was "
-                    f"renamed, add its name to the transform's `fields`. New, visible columns: {new}",
-                    is_new=_is_new(latest, earlier),
-                )
+    def _bounded(self, names: set[str]) -> list[str]:
+        """Return the names to store. Those that transforms have are never forgotten."""
+        named = self._rules.named
+        return sorted(names & named) + sorted(it for it in names - named if len(it) <= _MAX_NAME)[:_MAX_NAMES]
 
     async def _report_missing(self, columns: Columns, earlier: Sequence[Seen]) -> None:
-        latest = Seen(dict(columns.types), columns.origin)
+        latest = Seen(dict(columns.types), columns.record_name)
         is_new = _is_new(latest, earlier)
         rules = self._rules.of(columns.topic)
         renamed = (rules.kept & columns.aliases).difference(latest.layout)
@@ -143,31 +148,22 @@ class FieldWatch:
     async def _report_unmatched(self, stored: dict[OffsetKey, Any]) -> None:
         found: dict[str, set[str]] = defaultdict(set)
         for key, each in stored.items():
-            found[key[0]].update(each["types"], each["matched"], *each.get("layouts", ()))
+            found[key[0]].update(_names_in(each))
         if not (problems := self._rules.unmatched_in(found)):
             await self._context.notices.withdraw(_SUBJECT)
         elif {key[0] for key in stored}.issuperset(await self._topics()):
             await self._context.notices.post(_SUBJECT, "; ".join(problems))
 
-    def _warn_of_lookalikes(self, records: Sequence[Record]) -> None:
-        """Without a schema, any field may come later, so only a similar name is a reason to warn."""
-        found: dict[str, set[str]] = defaultdict(set)
-        for record in records:
-            if (
-                record.value
-                and len(found[record.topic]) < _MAX_COLUMNS
-                and not _table_of(dict(record.headers))
-            ):
-                with suppress(ValueError, TypeError):  # The transform rejects it.
-                    found[record.topic].update(decode_object(record.value))
-        for problem in self._rules.unmatched_in(found, only_misspelled=True):
-            _logger.warning("%s: so far, %s", self._context.name, problem)
+
+def _names_in(stored: dict[str, Any]) -> set[str]:
+    """Earlier releases stored under "matched" only the names that transforms have."""
+    return set(stored["matched"]).union(stored["types"], *stored.get("layouts", ()))
 
 
 def _seen_in(stored: dict[str, Any]) -> list[Seen]:
-    """Files have no origins, and release 0.4.0 stored none."""
-    origins = [Origin(tuple(subjects), name) for subjects, name in stored.get("origins", ())]
-    return list(map(Seen, stored.get("layouts", ()), origins or repeat(Origin())))
+    """Files have no record names, and release 0.4.0 stored none."""
+    names = [name for _subjects, name in stored.get("origins", ())]
+    return list(map(Seen, stored.get("layouts", ()), names or repeat("")))
 
 
 def _is_new(latest: Seen, earlier: Sequence[Seen]) -> bool:
@@ -176,20 +172,26 @@ def _is_new(latest: Seen, earlier: Sequence[Seen]) -> bool:
 
 
 def _as_stored(seen: Sequence[Seen]) -> dict[str, Any]:
-    origins = [[list(each.origin.subjects), each.origin.record_name] for each in seen]
-    return {"layouts": [each.layout for each in seen]} | (
-        {"origins": origins} if any(map(any, origins)) else {}
-    )
+    names = {"origins": [[[], it.record_name] for it in seen]} if any(it.record_name for it in seen) else {}
+    return {"layouts": [each.layout for each in seen]} | names
 
 
 def _refuse(columns: Columns, escapes: Iterable[Escape]) -> None:
-    for old, new in escapes:
-        if old not in columns.aliases:
-            raise Refused(
-                f"the column {old!r} of {columns.topic} is masked or dropped, but {new!r} has taken its "
-                f"place. If it was renamed, add {new!r} to the transform's `fields`, and otherwise to its "
-                "`unrelated`. A `keep` transform, which lists the columns to publish, needs no such answer"
-            )
+    if found := [each for each in escapes if each.old not in columns.aliases]:
+        raise Refused(
+            f"a record of {columns.topic} lacks the masked or dropped field {found[0].old!r}, and has the "
+            f"new fields {[each.new for each in found[:_NAMES_SHOWN]]}. If it was renamed, add its new name "
+            'to the transform\'s `fields`. Add the others to its `unrelated`, where "*" stands for all. '
+            "A `keep` transform, which lists the fields to publish, needs no such answer"
+        )
+
+
+def _changes_of(record: Record) -> FieldChanges:
+    return record.value_changes if isinstance(record, DecodedRecord) else NO_CHANGES
+
+
+def _aliases_in(changes: FieldChanges) -> frozenset[str]:
+    return frozenset(it for each in changes.aliases.values() for it in each)
 
 
 def _table_of(headers: dict[str, bytes]) -> bytes:
@@ -201,7 +203,7 @@ def published_columns(
     records: Sequence[Record],
     *,
     have_schemas: bool,
-    origin_of: Callable[[Record], Origin] = lambda _record: Origin(),
+    name_of: Callable[[Record], str] = lambda _record: "",
 ) -> Iterator[Columns]:
     """Yield the columns of records from the `postgres` source or with a schema, which publish all."""
     previous = None
@@ -210,12 +212,11 @@ def published_columns(
         table = _table_of(headers)
         if (
             record.value is None
-            or (kind := (table, headers.get(TYPES_HEADER), origin := origin_of(record))) == previous
+            or (kind := (table, headers.get(TYPES_HEADER), record_name := name_of(record))) == previous
         ):
             continue
         previous = kind
         if (table or have_schemas) and (published := published_types(record.headers)):
-            aliases = record.value_changes.aliases.values() if isinstance(record, DecodedRecord) else ()
             types = tuple((name, each.kind) for name, each in published.members.items())
             name = table[:300].decode(errors="replace")
-            yield Columns(record.topic, types, name, frozenset(it for each in aliases for it in each), origin)
+            yield Columns(record.topic, types, name, _aliases_in(_changes_of(record)), record_name)

@@ -62,13 +62,9 @@ class SinkWriter:
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
-        rules = FieldRules(self._factory.transforms)
+        hidden = FieldRules(self._factory.transforms).hidden
         self._decoder = self._decoder or schema_decoder(
-            self.sink,
-            self._progress.context,
-            rules.hidden,
-            learns_origins=bool(rules.hidden or rules.kept),
-            decoding=self._decoding,
+            self.sink, self._progress.context, hidden, decoding=self._decoding
         )
 
     def schema_versions(self, topic: str) -> SchemaVersions:
@@ -223,7 +219,7 @@ def _schema_columns(
 ) -> Iterator[Columns]:
     by_offset = {each.offset: each for each in originals}
     yield from published_columns(
-        decoded, have_schemas=True, origin_of=lambda record: decoder.origin(by_offset[record.offset])
+        decoded, have_schemas=True, name_of=lambda record: decoder.record_name(by_offset[record.offset])
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
@@ -29,13 +29,12 @@ from streamkeep.serializers.registry.serializer import (
     RegistrySerializer,
     _readable,
     _schema_id,
-    _title,
 )
 
 log = logging.getLogger(__name__)
 
 _MAX_NAME = 500
-"""The longest record name, and the most text in a schema's subjects, that a sink stores."""
+"""The longest record name that a sink stores."""
 
 
 class DecodedJson(NamedTuple):
@@ -59,18 +58,14 @@ class JsonReader(RegistrySerializer):
         url: str,
         *,
         traced_names: Collection[str] = (),
-        learns_origins: bool = False,
         traces_all: bool = False,
         **access: Any,
     ) -> None:
         super().__init__(url, **access)
         self._validators: dict[int, JsonFormat | AvroChecker] = {}
         self._traced_names = traced_names
-        self._learns_origins = learns_origins
         self._traces_all = traces_all
         self._versions: dict[tuple[str, int], Any] = {}
-        self._origins: dict[int, tuple[tuple[str, ...], Callable[[bytes], str]]] = {}
-        """The subjects of each schema, and a function that returns the record name of a payload."""
 
     schema_id = staticmethod(_schema_id)
 
@@ -92,39 +87,9 @@ class JsonReader(RegistrySerializer):
         newest = dict(self._history.newest) if self._history else {}
         return {subject: newest[subject].version for subject in sorted(newest)}
 
-    def origin(self, data: bytes) -> tuple[tuple[str, ...], str]:
-        """Return the subjects and the record name of data that it has decoded. Either is empty if it is not
-        known, as both are without `learns_origins`.
-        """
-        if (found := self._origins.get(_schema_id(data) or 0)) is None:
-            return (), ""
-        subjects, name_of = found
-        name = name_of(data[PREFIX_BYTES:])
-        return subjects, name if len(name) <= _MAX_NAME else ""
-
-    def _reader_of(self, schema_id: int, schema: Schema) -> Reader:
-        if self._learns_origins and schema_id not in self._origins:
-            self._learn_origin(schema_id, schema)
-        return super()._reader_of(schema_id, schema)
-
-    def _learn_origin(self, schema_id: int, schema: Schema) -> None:
-        try:
-            subjects = tuple(sorted({each.subject for each in self._client.places(schema_id, deleted=True)}))
-        except SchemaRegistryError as error:  # A JSON Schema can be read without them.
-            log.info("the subjects of schema %d are not known: %s", schema_id, error.message)
-            return
-        if sum(map(len, subjects)) > _MAX_NAME:
-            return
-        if schema.type == "PROTOBUF":
-            form = self._compile_for_reading(schema_id, schema)
-            self._origins[schema_id] = subjects, lambda payload: form.descriptor_of(payload).full_name
-        else:
-            name = (
-                _title(schema)
-                if schema.type == "JSON"
-                else self._compile_for_reading(schema_id, schema).type.name
-            )
-            self._origins[schema_id] = subjects, lambda _payload: name
+    def record_name(self, data: bytes) -> str:
+        """Return the name of the type of data that it has decoded, or nothing if that has no schema."""
+        return self._reader(data).type_name(data[PREFIX_BYTES:])[:_MAX_NAME] if _schema_id(data) else ""
 
     def _follow(self, history: History, schema_id: int, schema: Schema) -> Reader:
         reader = super()._follow(history, schema_id, schema)

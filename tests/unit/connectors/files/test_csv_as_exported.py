@@ -37,7 +37,7 @@ def test_a_column_that_cannot_settle_its_decimal_mark_takes_that_of_the_others(t
 
 @pytest.mark.parametrize("text", ["a;b;c\n1,400;5.25;5,25\n", "a;b\n1,400;2,500\n", "a;b\n1,400;7\n"])
 def test_columns_that_disagree_or_are_all_in_doubt_settle_nothing(text):
-    assert "could be 1.400 or 1400" in read(text)[0]
+    assert "could be '1.400' or '1400'" in read(text)[0]
 
 
 def test_a_borrowed_mark_binds_later_rows_only_once_a_value_has_needed_it():

@@ -142,12 +142,11 @@ async def test_a_file_that_is_set_aside_is_forgotten(inbox):
     assert [each["name"] for each in inbox.offset.values()] == ["other.jsonl"]
 
 
-async def test_a_link_to_a_listed_file_and_a_hole_are_explained(inbox, caplog):
+async def test_a_link_to_a_listed_file_is_left_out_and_a_hole_is_explained(inbox):
     log(inbox, bytes(20) + b"1\n")
     (inbox.folder / "current.jsonl").symlink_to("app.jsonl")
     await inbox.read()
-    assert "copytruncate" in inbox.errors[0]
-    assert "'current.jsonl' is a link" in caplog.text
+    assert ["copytruncate" in each for each in inbox.errors] == [True]
 
 
 @pytest.mark.parametrize(("name", "pack"), [("b.csv", bytes), ("b.csv.gz", gzip.compress)])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec, Unavailable
+from streamkeep.connect import Batch, Record, Refused, Rejected, Source, TopicSpec, Unavailable
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
 from streamkeep.connect.connectors.files.reading.earlier_columns import earlier_columns
@@ -22,7 +21,9 @@ from streamkeep.connect.connectors.files.reading.rows import Row
 from streamkeep.connect.connectors.files.reading.scanner import Identified, Scanner, Step
 from streamkeep.connect.records import Columns
 from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.tasks.dead_letters import FailedRecord
 from streamkeep.connect.tasks.field_watch import HasColumns
+from streamkeep.connect.tasks.hidden_fields import HiddenFields
 from streamkeep.datatypes.declarations import TEXT, types_header
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, check_formats, read_instant
 from streamkeep.datatypes.values import decode_object, excerpt, key_of
@@ -90,7 +91,6 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         self._key_fields = tuple(self.key.split(",")) if isinstance(self.key, str) else self.key
         self._scanner: Scanner | None = None
         self._skipped: list[str] = []
-        self._doubled: set[str] = set()
 
     async def check(self) -> None:
         """Parse the first chunk of each file, and raise Refused if a row would be rejected."""
@@ -100,7 +100,9 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         for file in files:
             steps = Scanner({}, self.encoding, self, 0).scan(Identified([file], {}, selection), _now_s())
             if (batch := await asyncio.to_thread(self._next_batch, steps)) and batch.rejected:
-                raise Refused(batch.rejected[0][1])
+                record, why = batch.rejected[0]
+                hidden = HiddenFields(self.context.transforms)
+                raise Refused(str(hidden.of_unreadable(FailedRecord(record, Rejected(why))).error))
             layouts += self.columns_of(batch.records) if batch else ()
         found = {name for each in layouts for name, _ in each.types}
         for problem in (
@@ -190,22 +192,18 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
                 raise Refused(message)
             log.warning("skipping files: %s", message)
         self._skipped = skipped
-        self._check_links(files)
+        files = self._without_doubles(files)
         if any(file.format == "parquet" for file in files):
             require_parquet()
         return files, selection
 
-    def _check_links(self, files: list[File]) -> None:
-        counts = Counter(file.signature for file in files)
-        for link in (file for file in files if file.path.is_symlink()):
+    def _without_doubles(self, files: list[File]) -> list[File]:
+        """Leave out each link to a file that is read under its own name, whose rows would arrive twice."""
+        links = {file for file in files if file.path.is_symlink()}
+        for link in links:
             self.context.policy.checked_file(str(link.path))
-            if counts[link.signature] > 1 and link.name not in self._doubled:
-                self._doubled.add(link.name)
-                log.warning(
-                    "%r is a link to a file that is read too, so its lines arrive twice; "
-                    "set pattern to leave the link out",
-                    link.name,
-                )
+        own = {file.path.resolve() for file in files if links and file not in links}
+        return [file for file in files if file not in links or file.path.resolve() not in own]
 
     def _steps(self, scanner: Scanner) -> Iterator[Step]:
         files, _, selection = identified = scanner.identify(self._list)

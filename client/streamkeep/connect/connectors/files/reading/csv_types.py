@@ -125,7 +125,9 @@ class Column:
             raise ValueError(f"is not a {kind} like the rest of the column; correct it")
         if len(readings) > 1:
             fix = _SET_DECIMAL if kind == "number" else _SET_DATE_FORMAT
-            raise ValueError(f"could be {' or '.join(readings)}; {fix}")
+            # Dead letters leave out only what is quoted.
+            shown = (excerpt(each.strip('"')) for each in readings)
+            raise ValueError(f"could be {' or '.join(shown)}; {fix}")
         return readings[0]
 
     def _number_spellings(self, cell: str) -> Spellings:
