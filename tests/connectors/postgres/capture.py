@@ -37,7 +37,7 @@ class Capture:
         self.cluster = cluster
         self.db = db
         self.name = f"shop-{uuid.uuid4().hex[:8]}"
-        self.config = {"dsn": db.url, "tables": ["items"]}
+        self.config = {"dsn": db.url, "tables": ["items"], "on_removed_partition": "keep"}
         self.definition = {"name": self.name, "connector": "postgres", "config": self.config}
 
     async def run(self, *statements):

@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from streamkeep.connect import Refused
 from streamkeep.connect.connectors.postgres import reader
 from streamkeep.connect.connectors.postgres.copying import stale_keys
-from tests.connectors.postgres.capture import ITEMS, fill
+from tests.connectors.postgres.capture import ITEMS, SLOT, fill
+from tests.connectors.postgres.test_migrations import notices
 
 PARTITIONED = f"""
 drop table items; {ITEMS} partition by range (id);
@@ -177,12 +179,22 @@ async def test_old_rows_stay_in_the_topic_if_truncation_is_ignored(capture, setu
 
 
 @pytest.mark.parametrize("change", ["drop table low", "truncate low"])
-async def test_by_default_the_rows_of_a_removed_partition_stay_in_the_topic(capture, change, caplog):
+async def test_a_running_connector_that_has_not_chosen_keeps_removed_rows_with_a_notice(capture, change):
     await start(capture, PARTITIONED)
     del capture.config["on_removed_partition"]
     await capture.run(change, fill(5, 5))
     assert capture.history() == "r1 r2 r3 c5"
-    assert "on_removed_partition" in caplog.text
+    assert "on_removed_partition" in (await notices(capture))["public.items:removed"]
+
+
+async def test_a_new_connector_must_say_what_a_removed_partition_means(capture, db):
+    del capture.config["on_removed_partition"]
+    await capture.check()
+    db.sql(PARTITIONED)
+    for step in (capture.check, capture.run):
+        with pytest.raises(Refused, match="on_removed_partition"):
+            await step()
+    assert not db.sql(SLOT)
 
 
 async def test_an_offset_without_fingerprints_resumes_without_a_copy(capture, monkeypatch):

@@ -203,6 +203,15 @@ async def test_rows_that_may_be_of_a_removed_partition_stay_until_the_user_delet
     assert names(capture) == "cde"
 
 
+async def test_a_copy_deletes_the_kept_rows_once_the_connector_has_chosen_that(capture):
+    await capture.run(MONTHS)
+    await capture.run("drop table january")
+    capture.config["on_removed_partition"] = "delete"
+    await streamctl(capture, "connect", "recopy", capture.name, "items")
+    await capture.run()
+    assert names(capture) == "cd"
+
+
 @pytest.mark.parametrize(
     "change", ["truncate items", f"{BIGINT}; truncate items", f"{MONTHS}; delete from items"]
 )
@@ -353,3 +362,14 @@ async def test_keep_asks_for_a_copy_only_if_a_key_or_a_listed_column_of_that_tab
         assert await notices(capture) == {}
     await capture.run("alter table other alter age type text")
     assert "column age has a new type" in (await notices(capture))["public.other"]
+
+
+@pytest.mark.parametrize(
+    ("form", "column", "place"), [("table", "id", "keys"), ("debezium", "name", "envelopes")]
+)
+async def test_a_mask_that_would_leave_its_column_readable_is_refused(capture, form, column, place):
+    capture.config["format"] = form
+    capture.definition["transform"] = {"type": "mask", "fields": [column]}
+    with pytest.raises(Refused, match=f"{column} of public.items .* {place}"):
+        await capture.run(fill(1, 1))
+    assert not capture.records()

@@ -167,7 +167,7 @@ class Reader:
         return replace(captured, copied_to=(), keeps_old_rows=keeps and has_all_deletions and not deletes)
 
     def _keeps_partitions(self, table: Table) -> bool:
-        return table.is_partitioned and self._installation.settings.on_removed_partition == "keep"
+        return table.is_partitioned and self._installation.settings.on_removed_partition != "delete"
 
     async def _needs_copy(self) -> bool:
         catalog = await CatalogState.of(self._database, await self._installation.publish())
@@ -192,6 +192,10 @@ class Reader:
             if each.copied_to is None:
                 complete.add(each.table)
                 await self._watcher.report(each.table)
+        if (
+            settings := self._installation.settings
+        ).on_removed_partition is None and settings.on_truncate != "ignore":
+            await self._watcher.report_kept_rows(catalog.with_kept_rows)
         self._assembler.capture(captured)
         for each in captured:
             self._database.remember_types(each.fingerprint.types if each.fingerprint else ())

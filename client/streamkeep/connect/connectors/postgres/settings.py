@@ -64,9 +64,9 @@ class Settings:
     on_truncate: Literal["snapshot", "ignore"] = "snapshot"
     """What to do after TRUNCATE: write tombstones and copy the table again, or leave the old rows in the
     topic."""
-    on_removed_partition: Literal["keep", "delete"] = "keep"
+    on_removed_partition: Literal["keep", "delete"] | None = None
     """What to do when a partition of a table is dropped, detached or truncated: keep its rows in the topic,
-    or write tombstones."""
+    or write tombstones. Required for partitioned tables."""
     on_lost_slot: Literal["stop", "snapshot"] = "stop"
     """What to do if the replication slot has lost changes: stop, or create a new slot and copy all tables
     again."""
@@ -94,7 +94,7 @@ class Settings:
     def keeps_removed_rows(self, *, is_partitioned: bool) -> bool:
         """Return whether the topic keeps rows that were removed by TRUNCATE or together with their
         partition."""
-        return self.on_truncate == "ignore" or (is_partitioned and self.on_removed_partition == "keep")
+        return self.on_truncate == "ignore" or (is_partitioned and self.on_removed_partition != "delete")
 
     def repairs_stale_copy(self, *, is_altered: bool) -> bool:
         """Return whether a stale table is copied again unasked. `is_altered` says that its columns changed.

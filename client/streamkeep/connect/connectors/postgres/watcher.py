@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from streamkeep.connect import Context, Unavailable
+from streamkeep.connect import Context, Refused, Unavailable
 from streamkeep.connect.connectors.postgres.catalog import history, renames
 from streamkeep.connect.connectors.postgres.catalog.definitions import Definition
 from streamkeep.connect.connectors.postgres.catalog.history import Moment
@@ -28,6 +28,7 @@ from streamkeep.connect.connectors.postgres.offset import (
 )
 from streamkeep.connect.connectors.postgres.replication.lookups import is_running, wait_until_visible
 from streamkeep.connect.settings.fields import FieldRules
+from streamkeep.connect.settings.transforms import BUILT_IN
 from streamkeep.datatypes.times import iso_text, time_of_ms
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -74,11 +75,25 @@ class Watcher:
             sent = {name for each in columns if each.is_sent for name in each.names}
             names[table.topic] = ENVELOPE_FIELDS if self._has_envelope else sent
             self._keys[table.topic] = {each.name for each in definition.key}
+            self._check_reach(table, sent)
         rules = FieldRules(self._context.transforms)
         if unmatched := rules.unmatched_in(names):
             await self._context.notices.post(_TRANSFORMS, "; ".join(unmatched))
         else:
             await self._context.notices.withdraw(_TRANSFORMS)
+
+    def _check_reach(self, table: Table, columns: set[str]) -> None:
+        """Raise Refused if a hidden column is also where the built-in transforms do not reach it."""
+        if not all(type(each) in BUILT_IN.values() for each in self._context.transforms):
+            return
+        rules = FieldRules(self._context.transforms, table.topic)
+        in_envelope = rules.hidden & columns.difference(ENVELOPE_FIELDS) if self._has_envelope else ()
+        if exposed := [*filter(rules.masks, self._keys[table.topic]), *in_envelope]:
+            raise Refused(
+                f"the column {min(exposed)} of {table.label} would be published in its records' "
+                f"{'envelopes' if in_envelope else 'keys'}, which `mask` and `drop` do not change. Hide it "
+                "with a custom transform, or remove it from the transform's `fields`"
+            )
 
     async def observe(self, database: Database, tables: Mapping[Table, Definition], offset: Offset) -> None:
         """Add to the histories what has changed in the catalog, as `database` sees it, and in the topics."""
@@ -131,6 +146,17 @@ class Watcher:
             f"{'; '.join(known.causes)}. A new copy sends every row again, so readers that sum the "
             f"records count them twice. To repair it, run: {self._command(table)}",
         )
+
+    async def report_kept_rows(self, tables: Iterable[Table]) -> None:
+        """Tell a connector that began without `on_removed_partition` that it has kept rows."""
+        for table in tables:
+            await self._context.notices.post(
+                f"{table.label}:removed",
+                f"a partition of {table.label} was removed or rewritten, and its rows stay in the topic. Set "
+                'on_removed_partition to "keep" or "delete", and dismiss this notice. To delete these rows '
+                f"too, then run: {self._command(table)}",
+                is_new=True,
+            )
 
     async def report_missing_rows(self, table: Table, counts: Counter[Fate]) -> None:
         if counts:

@@ -9,9 +9,6 @@ from streamkeep.connect.connectors.postgres.catalog.definitions import Definitio
 from streamkeep.connect.connectors.postgres.catalog.tables import empty_relations
 from streamkeep.connect.connectors.postgres.database import Database
 from streamkeep.connect.connectors.postgres.offset import Captured, Fingerprint, StoredType, Table
-from streamkeep_common.client_log import get_logger
-
-_logger = get_logger(__name__)
 
 
 class CatalogState:
@@ -28,6 +25,8 @@ class CatalogState:
         self.fingerprints = fingerprints
         self.database = database
         self.tables = tables
+        self.with_kept_rows: set[Table] = set()
+        """The tables whose topics `copy_to_restart` has left with rows of a removed partition."""
 
     @classmethod
     async def of(cls, database: Database, tables: Mapping[Table, Definition]) -> CatalogState:
@@ -73,9 +72,5 @@ class CatalogState:
         if not keeps_rows:
             return captured if captured.copied_to is None else Captured(captured.table, (), new)
         if captured.table.is_partitioned:
-            _logger.warning(
-                "a partition of %s was removed or rewritten in PostgreSQL; its old rows stay in the topic "
-                "(see on_removed_partition)",
-                captured.table.name,
-            )
+            self.with_kept_rows.add(captured.table)
         return None

@@ -140,6 +140,13 @@ class Installation:
         # streaming.
         if await self.slot.state():
             return await prerequisites.server_problems(self.database, new_slots=0)
+        is_undecided = self.settings.on_removed_partition is None and self.settings.on_truncate != "ignore"
+        if is_undecided and (names := [str(name) for name, it in tables.items() if it.root.kind == "p"]):
+            raise Refused(
+                f"{names[0]} is partitioned, and PostgreSQL sends no deletions for a dropped or detached "
+                'partition. Set on_removed_partition = "delete" if its topic must equal the table, or "keep" '
+                "if it is an archive"
+            )
         new_slots = 2 if self.settings.initial_snapshot else 1
         problems = await prerequisites.server_problems(self.database, new_slots=new_slots)
         return problems + [
