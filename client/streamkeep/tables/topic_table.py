@@ -319,8 +319,8 @@ class TopicTable:
             if skips and self._has_later_records:
                 raise InvalidRequestError(
                     f"topic {self._topic} is compacted and has records after `until`, which may have "
-                    "replaced the values of that time; leave out `until`, and filter other topics by "
-                    "_timestamp"
+                    "replaced the values of that time",
+                    advice="Leave out `until`, and filter other topics by _timestamp.",
                 )
             with self._connect() as client:
                 self._check_same_topic(client)

@@ -9,7 +9,7 @@ from tests.connectors.verifying import compare, differences
 
 @pytest.mark.parametrize("form", ["table", "debezium"])
 @pytest.mark.parametrize(
-    "transform", [(), [{"type": "mask", "fields": ["id"]}, {"type": "route", "topic": r"\1.x"}]]
+    "transform", [(), [{"type": "cast", "fields": {"id": "string"}}, {"type": "route", "topic": r"\1.x"}]]
 )
 async def test_a_correct_copy_has_no_differences_and_each_wrong_row_is_found(capture, form, transform):
     capture.config["format"] = form
