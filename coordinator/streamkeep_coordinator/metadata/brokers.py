@@ -12,7 +12,7 @@ from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.elections import NO_BROKERS
 from streamkeep_coordinator.metadata.find import current_broker
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_partitions_of
-from streamkeep_coordinator.metadata.limits import PRODUCER_ID_BLOCK
+from streamkeep_coordinator.metadata.limits import MAX_SKIPPED_PRODUCER_IDS, PRODUCER_ID_BLOCK
 from streamkeep_coordinator.metadata.mirrors import separate_producer_ids
 from streamkeep_proto.v1.coordinator_pb2 import AllocateProducerIdsResponse
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -120,11 +120,17 @@ def release_replicas(
 def allocate_producer_ids(
     image: ClusterImage, broker_id: int, broker_epoch: int
 ) -> Decision[AllocateProducerIdsResponse]:
-    """Allocate a block of unique producer ids to a broker."""
+    """Allocate a block of unique producer ids to a broker.
+
+    A term's first block follows a gap that depends on when the term began. A cluster that was set back to
+    snapshots of all its disks would otherwise issue the ids of producers that are still running.
+    """
     current_broker(image, broker_id, broker_epoch)
     draft = Draft(image)
     draft.write(*separate_producer_ids(image))
     first = draft.image.next_producer_id
+    if image.terms and image.terms[-1].next_producer_id == image.next_producer_id:
+        first += image.terms[-1].time_ms % MAX_SKIPPED_PRODUCER_IDS
     draft.write(MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=first + PRODUCER_ID_BLOCK)))
     return draft.decide(AllocateProducerIdsResponse(first_producer_id=first, count=PRODUCER_ID_BLOCK))
 

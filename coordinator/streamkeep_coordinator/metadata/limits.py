@@ -28,6 +28,9 @@ MAX_TEXT = 255
 
 PRODUCER_ID_BLOCK = 1_000
 
+MAX_SKIPPED_PRODUCER_IDS = 1 << 24
+"""The most ids that a term skips. It is far below LOST_PRODUCER_IDS, which must cover all lost terms."""
+
 MAX_USERS = 10_000
 
 MAX_ACLS = 50_000

@@ -342,6 +342,7 @@ def shortened():
     with few_offsets_partitions(), ExitStack() as stack:
         # Producer ids collide, as those that were issued below feature level 10 can.
         stack.enter_context(patch.object(mirrors, "OWN_PRODUCER_IDS", range(1, 2)))
+        stack.enter_context(patch(f"{mirrors.__package__}.brokers.MAX_SKIPPED_PRODUCER_IDS", 1))
         for module in (topics, internal_topics):
             stack.enter_context(patch.object(module, "TRANSACTIONS_PARTITIONS", 2))
         yield

@@ -222,7 +222,7 @@ def test_blocks_of_producer_ids_never_overlap_and_old_epochs_get_none() -> None:
         assert [each - blocks[0] for each in blocks] == [0, 1000, 2000, 3000, 4000]
         await world.restart()
         again = await world.client.call(ALLOCATE_PRODUCER_IDS, request, timeout_s=5)
-        assert again.first_producer_id == blocks[0] + 5000
+        assert again.first_producer_id >= blocks[0] + 5000
         stale = AllocateProducerIdsRequest(broker_id=1, broker_epoch=7)
         answer = await world.client.call(ALLOCATE_PRODUCER_IDS, stale, timeout_s=5)
         assert answer.error.code == errors_pb2.STALE_BROKER_EPOCH
