@@ -70,6 +70,13 @@ class SettingChanges:
             if name in IGNORED_CONFIGS and (name not in _EFFECTS or text == str(MAX_LONG))
         ]
 
+    def unset_others(self, topic: TopicImage | None) -> None:
+        """Reset everything that is not set, as AlterConfigs does."""
+        # The coordinator may have a retain_for that this broker has not seen, or not know the setting.
+        kept = {*self.set} if topic and RETAIN_FOR in topic.overrides else {*self.set, RETAIN_FOR}
+        self.unset = [each.name for each in TOPIC_SETTINGS if each.name not in kept]
+        self.unset_configs = list(IGNORED_CONFIGS)
+
     def add_timestamp_limits(self, topic: TopicImage | None) -> None:
         """Add what these changes mean for the limits that have a fallback. `topic` is None if it is new."""
         topic = topic or TopicImage(b"", "")
@@ -122,19 +129,20 @@ def setting_changes(
 
 
 def check_stays_tiered(image: ClusterImage, topic: TopicImage, changes: SettingChanges) -> None:
-    """Refuse to replace a tiered topic's configs with a list that would stop its uploads by omission."""
+    """Refuse to stop a topic's uploads by a reset, which tools make of every config that their files lack."""
     after = resolve(topic._replace(overrides=changes.set), image.defaults)
-    if "tier" not in changes.set and topic.settings.get("tier") == "on" != after.settings.get("tier"):
+    if "tier" in changes.unset and topic.settings.get("tier") == "on" != after.settings.get("tier"):
         raise InvalidSettingError(
-            f"The request omits remote.storage.enable, which would stop the uploads of {topic.name}. List it."
+            f"The request resets remote.storage.enable, which would stop the uploads of {topic.name}. "
+            "List it, with the value false if you mean that."
         )
 
 
 def check_stays_retained(topic: TopicImage, changes: SettingChanges) -> None:
-    """Refuse to replace a topic's configs with a list that would release its unread records by omission."""
-    if topic.settings.get(RETAIN_FOR) and RETAIN_FOR not in changes.set:
+    """Refuse to release a topic's unread records by a reset."""
+    if topic.settings.get(RETAIN_FOR) and RETAIN_FOR in changes.unset:
         raise InvalidSettingError(
-            f"The request omits streamkeep.retain.for, which would let {topic.name} delete unread records. "
+            f"The request resets streamkeep.retain.for, which would let {topic.name} delete unread records. "
             "List it, with an empty value if you mean that."
         )
 

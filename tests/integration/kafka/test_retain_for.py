@@ -43,7 +43,7 @@ def test_names_are_appended_and_subtracted_but_never_dropped_by_omission(cluster
     for wrong in ("a,,b", "a\tb", "x" * 250, ",".join(map(str, range(33)))):
         with pytest.raises(KafkaException, match="INVALID_CONFIG"):
             change("SET", wrong)
-    with pytest.raises(KafkaException, match=f"omits {NAME}"):
+    with pytest.raises(KafkaException, match=f"resets {NAME}"):
         result(kafka.alter_configs([ConfigResource("topic", "t", {"retention.ms": "1"})]))
     assert names() == "a"
     result(kafka.alter_configs([ConfigResource("topic", "t", {NAME: ""})]))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -33,7 +33,6 @@ from streamkeep_broker.kafka.handlers.topics import (
     invalid_name,
     log_ignored,
 )
-from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.throttles import new_rates, topic_changes
 from streamkeep_broker.kafka.wire.configs import (
@@ -63,11 +62,6 @@ from streamkeep_common.access.rules import select
 from streamkeep_common.authorization import terms
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPIC
 from streamkeep_common.errors import InvalidSettingError, StreamkeepError
-from streamkeep_common.image import TopicImage
-from streamkeep_common.image.defaults import BUILT_IN
-from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.topic import RETAIN_FOR
-from streamkeep_common.topics import KEEP_EVERYTHING
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
 from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 
@@ -291,17 +285,14 @@ class ConfigHandlers(Handlers):
             changes = setting_changes(
                 resource.configs, None if resets_others else topic, defaults=image.defaults.cluster
             )
-            if resets_others and topic is not None:
+            if resets_others:
+                changes.unset_others(topic)
+            if topic is not None:
                 check_stays_tiered(image, topic, changes)
                 check_stays_retained(topic, changes)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(name, changes.ignored)
-        if resets_others:
-            # The coordinator may have a retain_for that this broker has not seen, or not know the setting.
-            kept = {*changes.set} if topic and RETAIN_FOR in topic.overrides else {*changes.set, RETAIN_FOR}
-            changes.unset = [each.name for each in TOPIC_SETTINGS if each.name not in kept]
-            changes.unset_configs = list(IGNORED_CONFIGS)
         changes.add_timestamp_limits(topic)
         return AlterTopicSettings(
             name=name,
@@ -309,14 +300,8 @@ class ConfigHandlers(Handlers):
             unset=changes.unset,
             kafka_configs=changes.configs,
             unset_kafka_configs=changes.unset_configs,
-            keeps_hold=resets_others and topic is not None and not _sets_new_retention(topic, changes.set),
+            keeps_hold=True,  # The caller may be a tool that reconciles topics unattended.
         )
-
-
-def _sets_new_retention(topic: TopicImage, given: Mapping[str, str]) -> bool:
-    """AlterConfigs repeats or omits the configs that it is not about, which must not end a hold."""
-    current = {**BUILT_IN, **topic.settings}
-    return any(given.get(name, current[name]) != current[name] for name in KEEP_EVERYTHING)
 
 
 def _described(

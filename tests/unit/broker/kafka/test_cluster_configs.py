@@ -125,13 +125,25 @@ def test_committing_the_earliest_offset_moves_a_group_to_the_log_start():
 
 
 @three_brokers
-async def test_replacing_a_topics_configs_ends_its_hold_only_with_a_new_retention(world, client):
+async def test_a_tool_that_reconciles_a_topics_configs_never_ends_its_hold(world, client):
     await create(client, {0: [1]})
     held = AlterTopicSettings(name="t", set={"retention_ms": "5000"}, deletion_hold={"cause": HOLD_RECOVERY})
     async with world.client() as native:
         admin = Admin(native)
         await admin.alter_settings_of_topics([held])
         await describe(client, "t")
-        for values, stays in (({"retention.ms": "5000"}, True), ({}, True), ({"retention.ms": "9"}, False)):
+        for values in ({"retention.ms": "5000"}, {}, {"retention.ms": "9"}):
             assert not await replace_all(client, "t", values)
-            assert (await admin.describe_topic("t")).HasField("deletion_hold") == stays
+        assert not await alter(client, "t", (DELETE, "retention.ms", None), (SET, "retention.bytes", "9"))
+        assert (await admin.describe_topic("t")).HasField("deletion_hold")
+
+
+@three_brokers
+async def test_a_tool_that_deletes_unknown_configs_releases_no_unread_records(world, client):
+    await create(client, {0: [1]})
+    name = "streamkeep.retain.for"
+    assert not await alter(client, "t", (SET, name, "billing"))
+    assert await alter(client, "t", (DELETE, name, None)) == ErrorCode.INVALID_CONFIG
+    assert not await alter(client, "t", (SET, "retention.ms", "9"))
+    assert not await alter(client, "t", (SET, name, ""))
+    assert not await alter(client, "t", (DELETE, name, None))

@@ -183,9 +183,13 @@ def test_a_repeated_name_or_an_unknown_operation_is_an_invalid_request():
         change("retention.ms", "1", 9)
 
 
-def test_replacing_all_configs_turns_tiering_off_only_if_it_says_so():
+def test_a_request_turns_tiering_off_only_if_it_says_so():
     tiered = TopicImage(b"", "t", settings={"tier": "on"}, overrides={"tier": "on"})
     check_stays_tiered(ClusterImage(), tiered, change("remote.storage.enable", "false"))
-    check_stays_tiered(ClusterImage(defaults=Defaults({"tier": "on"})), tiered, change("retention.ms", "1"))
-    with pytest.raises(InvalidSettingError, match="would stop the uploads"):
-        check_stays_tiered(ClusterImage(), tiered, change("retention.ms", "1"))
+    replacing = change("retention.ms", "1")
+    check_stays_tiered(ClusterImage(), tiered, replacing)
+    replacing.unset_others(tiered)
+    for reset in (replacing, change("remote.storage.enable", None, ConfigOperation.DELETE)):
+        check_stays_tiered(ClusterImage(defaults=Defaults({"tier": "on"})), tiered, reset)
+        with pytest.raises(InvalidSettingError, match="would stop the uploads"):
+            check_stays_tiered(ClusterImage(), tiered, reset)
