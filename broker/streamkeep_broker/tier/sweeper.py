@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Set
 from dataclasses import dataclass, field
 from random import Random
 
@@ -24,6 +24,7 @@ from streamkeep_common.tier.manifests import load_manifest
 from streamkeep_common.tier.names import is_object_name
 from streamkeep_common.tier.sealing import DamagedObjectError
 from streamkeep_common.tier.sweep import (
+    Committed,
     committed_history,
     foreign_manifest,
     oldest_needed,
@@ -63,6 +64,8 @@ class Sweeper:
     failure: str = ""
     """Why a deleted topic's folder could not be emptied, if the bucket refused or kept failing."""
     _failures: int = 0
+    _doubted_at_s: float | None = None
+    """When the sweeps began, or last found a running clone. That needs its idle folders too."""
 
     @property
     def problem(self) -> str:
@@ -70,7 +73,17 @@ class Sweeper:
         shared = (f"another cluster with the same id still writes to {each}" for each in self.shared_folders)
         return self.failure or next(shared, "")
 
+    def _may_delete(self) -> bool:
+        """Return whether there has been time to look for a clone in all folders, and none has shown."""
+        store = self.image().tier_store
+        if store is None or self._doubted_at_s is None:
+            return False
+        waited_s = self.clock.monotonic() - self._doubted_at_s
+        return waited_s >= min(2 * FIRST_SWEEP_S, store.delete_delay_ms / 1000)
+
     async def sweep_due(self, tiers: Iterable[PartitionTier]) -> None:
+        if self._doubted_at_s is None and not self.store.problem:
+            self._doubted_at_s = self.clock.monotonic()
         for tier in tiers:
             leading, store = tier.leading(), self.image().tier_store
             if leading is None or store is None or not tier.pointer.manifest:
@@ -87,15 +100,16 @@ class Sweeper:
             job.schedule(now_s + self.rng.uniform(0, soon_s))
         if not job.is_due(now_s) or self.store.problem:
             return
+        only_looks = not self._may_delete()
         try:
-            problem = await self._sweep(tier, leading)
+            problem = await self._sweep(tier, leading, delay_ms)
         except (BucketError, StreamkeepError) as error:
             problem = str(error)
         if problem and problem != job.problem:
             _logger.warning("could not sweep the bucket's folder of %s: %s", tier.log.name, problem)
-        job.ended(problem, again_at_s=now_s + (soon_s if problem else every_s))
+        job.ended(problem, again_at_s=now_s + (soon_s if problem or only_looks else every_s))
 
-    async def _sweep(self, tier: PartitionTier, leading: Leading) -> str:
+    async def _sweep(self, tier: PartitionTier, leading: Leading, delay_ms: int) -> str:
         """Sweep one partition's folder, and return why that is unsafe if it is."""
         folder = tier.remote.folder
         names = await self.retries.of(self.store.sizes_in)(folder)
@@ -108,29 +122,36 @@ class Sweeper:
             return ""
         history = committed_history(names, tier.pointer)
         if (foreign := foreign_manifest(names, history)) is not None:
+            if foreign.parent_ms > self.retention_clock.now_ms() - delay_ms:
+                self._doubted_at_s = self.clock.monotonic()
             return (
                 f"another cluster with the same id, such as a copy of this one's disks, has written "
                 f"{folder}/{foreign}; give each cluster a bucket of its own"
             )
+        if self._may_delete():
+            await self._delete_unneeded(tier, names.keys(), history)
+        return ""
+
+    async def _delete_unneeded(self, tier: PartitionTier, names: Set[str], history: list[Committed]) -> None:
+        folder = tier.remote.folder
         usable = [each for each in history if each.name.generation <= tier.next_parent.generation]
         kept = self._cutoffs(tier)
         base = oldest_needed(usable, kept.objects_ms)
         if base is None or str(base) not in names:
-            return ""
+            return
         try:
             loaded = await load_manifest(self.retries.of(self.store.get), f"{folder}/{base}")
         except DamagedObjectError:
             if base != history[0].name:  # a repair has replaced it, and a later sweep removes it
-                return ""
+                return
             raise
         # After a repair, the pointer may name an object of a failed upload that no earlier manifest does.
         current = await tier.remote.wait_for(tier.remote.manifest)
-        doomed = unneeded(names.keys() - {each.name for each in current.objects}, loaded)
+        doomed = unneeded(names - {each.name for each in current.objects}, loaded)
         if base != oldest_needed(usable, kept.manifests_ms):  # the newest backup needs an earlier manifest
             doomed = list(filter(is_object_name, doomed))
         assert str(history[0].name) not in doomed, "the pointer's manifest stays"
         await self._delete(f"{folder}/{name}" for name in doomed)
-        return ""
 
     def _cutoffs(self, tier: PartitionTier) -> Cutoffs:
         image = self.image()
@@ -176,6 +197,8 @@ class Sweeper:
 
     async def _empty(self, image: ClusterImage, folder: str, deleted_at_ms: int) -> None:
         assert image.tier_store is not None
+        if not self._may_delete():
+            return
         store = image.tier_store
         listing = await self.store.list_objects(f"{store.folder or image.cluster_id}/{folder}")
         keys = [each.name for each in listing]

@@ -324,6 +324,30 @@ async def nothing_is_deleted_beside_a_clone(world):
     require(f"{folder}/{theirs}" in world.bucket.objects, WHOLE, "the clone's folder was emptied")
 
 
+async def a_clone_that_shows_in_one_folder_protects_the_idle_ones(world):
+    await world.create("busy", partitions=3)
+    for number in range(3):
+        await world.write("busy", 10, partition=number)
+        await world.offload("busy", number)
+    folders = {each.rpartition("/")[0] for each in world.keys(".log")}
+    await offloaded(world)
+    idle = {each for each in world.keys(".log") if each.rpartition("/")[0] not in folders}
+    await world.admin.delete_records({FIRST: 50})
+    for generation in range(100, 140):
+        theirs = ManifestName(generation, "b" * 16, "a" * 16, world.cluster.coordinators[1].disk.now_ms())
+        world.bucket.objects.update({f"{each}/{theirs}": b"the clone's manifest" for each in folders})
+        await asyncio.sleep(1)
+        if generation == 116:
+            await world.admin.delete_topic(T)
+        elif generation == 130:  # The broker that empties folders forgets what it has seen.
+            world.cluster.brokers[1].kill()
+            await world.cluster.start_broker(1)
+            await world.until(world.is_in_sync, NO_WAIT, "replicas catch up")
+            await world.admin.elect_leaders()
+    require(idle <= set(world.keys(".log")), WHOLE, "objects that the clone needs were deleted")
+    await world.until(lambda: idle.isdisjoint(world.keys(".log")), "deletion resumes once the clone is gone")
+
+
 async def compaction_waits_for_the_upload(world):
     await world.create(T, **COMPACTED)
     await world.write(T, 60, key=b"gone")
@@ -454,6 +478,7 @@ SCENES = (
     a_problem_lasts_until_every_missing_object_is_back,
     a_new_replica_knows_that_the_uploaded_records_were_compacted,
     nothing_is_deleted_beside_a_clone,
+    a_clone_that_shows_in_one_folder_protects_the_idle_ones,
     compaction_waits_for_the_upload,
     only_a_topic_that_is_whole_on_disk_becomes_compacted,
     a_mirror_uploads_only_below_its_limit,
