@@ -8,9 +8,11 @@ import pytest
 from streamkeep import Acl
 from streamkeep.admin.users import ExportedUsers, import_users, password_ids
 from streamkeep.mirror.config import Endpoint, LinkConfig, LinkFileError
-from streamkeep.mirror.copying.users import plan_users
+from streamkeep.mirror.copying.users import handed_over_users, plan_users
 from streamkeep.mirror.operations.drill import drill
+from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
+from streamkeep.mirror.operations.switchover import switchover
 from streamkeep_common.security.scram import make_verifier
 from streamkeep_proto.v1.mirror_state_pb2 import CopiedUsers
 from tests.simulated.cluster.test_lost_metadata import lose_metadata, rebuilt
@@ -123,6 +125,31 @@ async def test_a_link_that_outlives_a_failover_leaves_the_live_clusters_users_al
 
 
 @in_two_regions
+async def test_what_the_live_cluster_revokes_stays_revoked_in_both_directions(regions):
+    east, west = regions.east.admin, regions.west.admin
+    config = await prepared(regions, "changes", "leaves", "leaves-later", "stays")
+    await west.add_acls([GRANT])
+    await regions.run_link(config)
+    await regions.sleep(5)
+    await failover(regions.west.client, "dr")
+    await east.create_user("local", "first")
+    await west.set_password("changes", "second")
+    await west.delete_user("leaves")
+    await regions.operate(failback, config)
+    await regions.run_link(config.reversed())
+    assert await same_passwords(regions) == {"changes": True, "leaves-later": True, "stays": True}
+    assert list(await password_ids(regions.east.client)) == ["changes", "leaves-later", "local", "stays"]
+    await west.create_user("new", "first")
+    await regions.sleep(5)
+    await regions.operate(switchover, config.reversed())
+    await east.set_password("changes", "third")
+    for name in ("leaves-later", "new"):
+        await east.delete_user(name)
+    await regions.sleep(15)
+    assert await same_passwords(regions) == {"changes": True, "local": True, "stays": True}
+
+
+@in_two_regions
 async def test_the_standby_keeps_the_users_that_a_rebuild_of_the_source_has_lost(regions):
     await regions.run_link(await prepared(regions, "ana"))
     assert await same_passwords(regions) == {"ana": True}
@@ -139,6 +166,11 @@ async def test_a_calm_link_exports_nothing_so_that_it_does_not_fill_the_audit_lo
     with patch("streamkeep.admin.admin.export_users") as export:
         await regions.sleep(20)
     export.assert_not_called()
+
+
+def test_a_reversed_link_leaves_alone_those_who_are_super_users_in_its_source():
+    live = CopiedUsers(passwords=[{"user": "ana"}, {"user": "root"}], super_users=["root"])
+    assert [each.user for each in handed_over_users(live, CopiedUsers()).passwords] == ["ana"]
 
 
 def test_a_user_with_the_sources_password_is_not_adopted():

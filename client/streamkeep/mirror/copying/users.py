@@ -72,6 +72,19 @@ class UserCopier:
             self._stored = self._known
 
 
+def handed_over_users(live: CopiedUsers, demoted: CopiedUsers) -> CopiedUsers:
+    """Return what the link into a demoted cluster starts with, given what each cluster has stored.
+
+    It takes on the originals of the users that were copied, so that it follows what the live cluster revokes.
+    The live cluster never exports its super users, who would therefore look deleted.
+    """
+    copied = [each for each in live.passwords if each.user not in live.super_users]
+    passwords = {(each.user, each.password_id) for each in (*copied, *demoted.passwords)}
+    return CopiedUsers(
+        passwords=[CopiedPassword(user=name, password_id=it) for name, it in sorted(passwords)]
+    )
+
+
 def plan_users(
     exported: ExportedUsers, ours: Mapping[str, bytes], known: CopiedUsers
 ) -> tuple[list[UserImport], CopiedUsers]:

@@ -27,6 +27,7 @@ from streamkeep.mirror.catalog import (
 from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
 from streamkeep.mirror.copying.acls import KnownAcls, handed_over
 from streamkeep.mirror.copying.group_offsets import commit_groups
+from streamkeep.mirror.copying.users import handed_over_users
 from streamkeep.mirror.logs.diverged import LogReader, find_tail
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.plans import Report, change_to
@@ -58,6 +59,7 @@ from streamkeep.mirror.progress.state import (
     SEED,
     STATUS,
     USED,
+    USERS,
     LinkState,
     read_checkpoints,
     store,
@@ -249,7 +251,7 @@ class Demotion:
         self._report.topics = [each.name for each in self._old]
         await check_may_change(self._source, self._old, self._config.name)
         states = [await stored_state(each, self._config.name) for each in (self._source, self._destination)]
-        acls = await self._hand_over_acls(*states)
+        access = await self._hand_over_acls(*states) | self._hand_over_users(*states)
         if dry_run:
             self._report.add(await open_transactions(self._source, self._old))
         else:
@@ -267,7 +269,7 @@ class Demotion:
             return
         await save_tails(self._source, "failback", self._old, planned, self._on_progress)
         await self._rewind_groups(planned, dry_run=False)
-        await self._demote(planned, acls | await self._used_offsets(planned, *states))
+        await self._demote(planned, access | await self._used_offsets(planned, *states))
 
     async def _demote(
         self, planned: Mapping[TopicPartition, DemotionPlan], records: Mapping[str, Message]
@@ -314,6 +316,9 @@ class Demotion:
             codes.ACL_STAYS(item=it, demoted=self._config.source) for it in sorted(old - known.added)
         )
         return {ACLS: known.stored()}
+
+    def _hand_over_users(self, ours: LinkState, theirs: LinkState) -> dict[str, Message]:
+        return {USERS: handed_over_users(theirs.users, ours.users)} if self._config.users else {}
 
     async def _used_offsets(
         self, planned: Mapping[TopicPartition, DemotionPlan], ours: LinkState, theirs: LinkState
