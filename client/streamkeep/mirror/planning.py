@@ -212,7 +212,8 @@ def new_mirror(
         generation=source.generation,
         source_gaps=source.gaps,
     )
-    settings = {**_copied(source.settings), **(local_settings or {})}
+    kept_out = {"tier": "off"} if source.refuses_uploads else {}
+    settings = {**_copied(source.settings), **kept_out, **(local_settings or {})}
     return NewTopic(
         name=source.name,
         partitions=source.partitions,

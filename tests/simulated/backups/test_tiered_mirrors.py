@@ -6,6 +6,7 @@ import pytest
 
 from streamkeep.backup.tiers import describe_tier, lease
 from streamkeep.mirror.operations.switchover import switchover
+from streamkeep.mirror.planning import is_tiered
 from streamkeep.mirror.progress.points import PendingPoints
 from streamkeep_proto.v1.coordinator_pb2 import LeaseBackupRequest
 from tests.simulated.mirror_operations.scenes import fail_over, mirrored
@@ -51,3 +52,13 @@ def test_a_promotion_applies_the_deletions_that_a_backup_has_delayed_or_warns_of
         assert is_warned or await world.west.values("t") == [[b"kept"], [b"old"]]
 
     with_a_bucket(story)()
+
+
+@with_a_bucket
+async def test_a_topic_that_is_kept_out_of_the_bucket_stays_out_of_the_destinations(world):
+    await world.enable_tier(world.west)
+    await world.east.admin.create_topic("private", partitions=1, settings={"tier": "off"})
+    await world.east.admin.create_topic("plain", partitions=1)
+    await world.run_link(world.config("private", "plain"))
+    found = [is_tiered(await world.west.admin.describe_topic(each)) for each in ("private", "plain")]
+    assert found == [False, True]

@@ -175,9 +175,8 @@ class ClusterSource:
 def source_topic(topic: TopicInfo) -> SourceTopic:
     """Return the description of a Streamkeep topic as a link's source."""
     mirror = topic.mirror
-    own = {
-        each.name: each.value for each in topic.settings if each.source == FROM_TOPIC and each.name != "tier"
-    }
+    own = {each.name: each.value for each in topic.settings if each.source == FROM_TOPIC}
+    tier = own.pop("tier", None)
     return SourceTopic(
         topic.name,
         topic.topic_id,
@@ -190,5 +189,6 @@ def source_topic(topic: TopicInfo) -> SourceTopic:
         durability=durability_of(topic),
         hold=hold_of(topic),
         gaps=history_for_copy(mirror, len(topic.partitions)),
+        refuses_uploads=tier == "off",
         is_rebuilt=own == KEEP_EVERYTHING and any(it.leader_epoch >= LOST_EPOCHS for it in topic.partitions),
     )

@@ -41,6 +41,8 @@ class SourceTopic(NamedTuple):
     durability: Durability = Durability()
     hold: DeletionHold = DeletionHold()
     gaps: GapHistory | None = None
+    refuses_uploads: bool = False
+    """Whether the topic itself, and not a default of its cluster, says `tier=off`."""
 
     @property
     def is_frozen(self) -> bool:
