@@ -550,7 +550,9 @@ def _expiry(info: BackupInfo) -> Cell:
     if info.expires_ms is None:
         return "never" if info.cluster_id else None
     left_s = (info.expires_ms - RealClock().now_ms()) / 1_000
-    return f"in {seconds_text(left_s)}" if left_s > 0 else Alarming("expired")
+    if left_s > 0:
+        return f"in {seconds_text(left_s)}"
+    return Alarming("expired" if info.problem else "any time")
 
 
 def _warn(warnings: Iterable[str]) -> None:

@@ -2,7 +2,7 @@
 
 from click.testing import CliRunner
 
-from streamctl.commands.backup import _show_plan
+from streamctl.commands.backup import _expiry, _show_plan
 from streamctl.main import cli
 from streamkeep.backup import BackupInfo, RestoreReport, findings
 from streamkeep_common.seams.real.clock import RealClock
@@ -20,6 +20,11 @@ def test_a_plan_begins_with_the_backups_age_and_size_and_ends_with_its_warnings(
     for lines in (few, many):
         assert "made 3 h ago, 5.0 MiB" in lines[0] and lines[-1].startswith("warning:")
     assert "rule-1" in few[-2] and "200 ACLs" in many[-2] and len(many) < len(few)
+
+
+def test_a_backup_that_the_bucket_has_kept_past_its_expiry_is_not_listed_as_expired():
+    shown = [_expiry(BackupInfo("last", 1, expires_ms=2, problem=each)) for each in ("", "lacks an object")]
+    assert shown == ["any time", "expired"]
 
 
 def test_a_copy_names_the_destinations_option_if_that_has_no_keys(tmp_path):
