@@ -142,12 +142,16 @@ def test_a_sink_that_has_shifted_its_keys_still_finds_their_rows(target):
         ("bigint unsigned", 2**64 - 1, False),
     ],
 )
-def test_a_key_finds_the_row_that_it_made(target, kind, key, is_rounded, caplog):
+def test_a_key_finds_the_row_that_it_made(target, kind, key, is_rounded):
     target.sql(f"create table t (id {kind} primary key, n int)")
-    write(target, {"id": key, "n": 1}, {"id": key, "n": 2}, timestamp_zone="utc")
+    settings = {"timestamp_zone": "utc"}
+    if is_rounded:
+        with pytest.raises(Rejected, match="would round"):
+            write(target, {"id": key, "n": 1}, **settings)
+        settings["rounded_columns"] = ["id"]
+    write(target, {"id": key, "n": 1}, {"id": key, "n": 2}, **settings)
     assert target.sql("select n from t") == [(2,)]
-    assert ("rounds values" in caplog.text) == is_rounded
-    write(target, tombstone(key), timestamp_zone="utc")
+    write(target, tombstone(key), **settings)
     assert target.sql("select n from t") == []
 
 

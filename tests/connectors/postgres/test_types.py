@@ -1,6 +1,5 @@
 """Each type's JSON, the same from snapshot and stream, and back into a table through the sql sink."""
 
-import re
 import subprocess
 import tempfile
 from pathlib import Path
@@ -9,6 +8,7 @@ import msgspec
 import pytest
 
 from streamkeep.blocking import Client
+from streamkeep.connect import Refused
 from streamkeep.connect.testing import run_once
 from tests.connectors.postgres.capture import Capture
 from tests.connectors.postgres_server import PostgresServer
@@ -125,15 +125,16 @@ def test_random_tables_keep_their_types_in_tables_and_sinks(streamkeep_cluster, 
     assert {outcome for _, _, outcome in world.outcomes} == {"equal"}
 
 
-async def test_the_sql_sink_says_once_that_a_column_rounds(streamkeep_cluster, db, caplog):
+@pytest.mark.parametrize(
+    ("kind", "value"), [("price", "0.001"), ("timestamp(0)", "timestamp '2024-01-01 08:00:00.5'")]
+)
+async def test_the_sql_sink_stops_at_a_value_that_its_column_would_round(streamkeep_cluster, db, kind, value):
     capture = Capture(streamkeep_cluster, db)
     await capture.run(
-        "create table items (id varchar(9) primary key, exact numeric, fine numeric, at timestamp)",
+        f"create table items as select 1 id, 1.500 exact, {value} fine",
+        "alter table items add primary key (id)",
         "create domain price as numeric(10, 2)",
-        "create table mirror (id text primary key, exact numeric(10, 2), fine price, at timestamp(0))",
+        f"create table mirror (id int primary key, exact price, fine {kind})",
     )
-    await capture.run(
-        "insert into items select n, 1.500, 0.001, '2024-01-01 08:00:00.5' from generate_series(1, 2) n"
-    )
-    await mirror(capture)
-    assert sorted(re.findall(r"rounds values in column '(\w+)'", caplog.text)) == ["at", "fine"]
+    with pytest.raises(Refused, match="would round the value in column 'fine'"):
+        await mirror(capture)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
 
-from streamkeep.connect.connectors.sql.rows import Column, Converter, text_of
+from streamkeep.connect.connectors.sql.rows import Column, ColumnTypeError, Converter, text_of
 from streamkeep.datatypes.values import excerpt
 from streamkeep_common.settings.moments import TimeError
 
@@ -45,19 +45,19 @@ def _whole_number(advice: Advice, value: bytes) -> str:
         return text
     if whole := _WHOLE.fullmatch(text):
         return whole[1]
-    raise ValueError(f"{excerpt(text)} is not an integer; {advice('numeric')}")
+    raise ColumnTypeError(f"{excerpt(text)} is not an integer; {advice('numeric')}")
 
 
 def _own_value(kind: str, convert: Converter, advice: Advice, value: bytes) -> object:
     text = text_of(value)
     if kind in _FORMS and not _FORMS[kind].fullmatch(text):
-        raise ValueError(f"{excerpt(text)} is not of the type {kind}; to store it, {advice('text')}")
+        raise ColumnTypeError(f"{excerpt(text)} is not of the type {kind}; to store it, {advice('text')}")
     if kind == "bigint" and len(text) >= _BIGINT_DIGITS and not -(2**63) <= Decimal(text) < 2**63:
-        raise ValueError(f"{excerpt(text)} does not fit 64 bits; {advice('numeric')}")
+        raise ColumnTypeError(f"{excerpt(text)} does not fit 64 bits; {advice('numeric')}")
     if kind == "date" and _TIME_OF_DAY.search(text):
         wider = _WITH_ZONE if _ZONE.search(text) else "timestamp without time zone"
-        raise ValueError(f"{excerpt(text)} has a time of day; {advice(wider)}")
+        raise ColumnTypeError(f"{excerpt(text)} has a time of day; {advice(wider)}")
     try:
         return convert(value)
     except TimeError as error:
-        raise ValueError(f"the value {error}; if it is no time, {advice('text')}") from error
+        raise ColumnTypeError(f"the value {error}; if it is no time, {advice('text')}") from error

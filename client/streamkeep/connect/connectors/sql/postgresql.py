@@ -28,7 +28,16 @@ from streamkeep.connect.connectors.sql.literals import (
 from streamkeep.connect.connectors.sql.misfits import guarded
 from streamkeep.connect.connectors.sql.new_columns import MADE_FOR, postgresql_type
 from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
-from streamkeep.connect.connectors.sql.rows import NULL, Column, Converter, Entry, Run, Table, text_of
+from streamkeep.connect.connectors.sql.rows import (
+    NULL,
+    Column,
+    Converter,
+    Entry,
+    NeedsAlteration,
+    Run,
+    Table,
+    text_of,
+)
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.datatypes.declarations import ColumnType, published_types
 from streamkeep.datatypes.times import format_of
@@ -255,7 +264,7 @@ class PostgresDialect(Dialect):
             for field, kind in changed.items():
                 if fields.get(field, NULL) != NULL:
                     name = table.column_of(field) or field
-                    raise Rejected(
+                    raise NeedsAlteration(
                         f"the field {field!r} is now of the type {kind}, but in the table {table.name} the "
                         f"column {name!r} is {table.columns[name].made_for[-1]}; "
                         f"{self._advice_for(table, name, kind)}",

@@ -1,12 +1,19 @@
-"""Recognizes the values that a database rounds without an error. No I/O."""
+"""Rejects the values that a database rounds without an error. No I/O."""
 
 from __future__ import annotations
 
+import json
 import re
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial
+
+from streamkeep.connect import Record
+from streamkeep.connect.connectors.sql.rows import NULL, Entry, NeedsAlteration, Table, key_fields
+from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.connect.records import are_rows
+from streamkeep.datatypes.declarations import hinted_types
 
 Rounds = Callable[[bytes], bool]
 """Takes the JSON of a value, or of an array of values."""
@@ -15,6 +22,51 @@ _NUMBER = re.compile(rb"\d*\.?\d+(?:[eE][-+]?\d{1,4})?")
 _TIME_OUTPUTS = ("time_out", "timetz_out", "timestamp_out", "timestamptz_out")
 _MICROSECOND_DIGITS = 6
 _FLOAT_DIGITS = 9
+_DOUBLE_DIGITS = 15
+_QUOTIENT_DIGITS = 28
+_BEYOND_MICROSECONDS = re.compile(rb"(?<=:\d\d[.,]\d{6})\d+")
+
+
+def reject_rounded(
+    table: Table, entries: Sequence[Entry], records: Sequence[Record], settings: Settings
+) -> None:
+    """Reject the records with a value that one of the columns would round."""
+    rows = [each.fields or {} for each in entries]
+    if any(table.columns[name].rounds for name in table.key):
+        rows = [key_fields(it.key, table.key, settings) | row for it, row in zip(entries, rows, strict=True)]
+    for field in sorted(set[str]().union(*rows)):
+        name = table.column_of(field)
+        if not name or name in settings.rounded_columns or table.columns[name].is_generated:
+            continue
+        if not (rounds := table.columns[name].rounds):
+            continue
+        suspects = set(filter(rounds, {row.get(field, NULL) for row in rows}))
+        if positions := [
+            entry.position
+            for entry, row in zip(entries, rows, strict=True)
+            if row.get(field) in suspects
+            and (name in table.key or rounds(_without_noise(row[field], records[entry.position])))
+        ]:
+            allowed = json.dumps([*settings.rounded_columns, name], ensure_ascii=False)
+            raise NeedsAlteration(
+                f"the table {table.name} would round the value in column {name!r}; give the column a wider "
+                f"type, or set `rounded_columns = {allowed}`",
+                *positions,
+            )
+
+
+def _without_noise(value: bytes, record: Record) -> bytes:
+    """Drop nanoseconds, which no column has, and the last digits of a float or of a quotient of Streams."""
+    is_computed = are_rows([record]) or bool(hinted_types(record.headers))
+
+    def shortened(found: re.Match[bytes]) -> bytes:
+        number = Decimal(found[0].decode())
+        is_quotient = is_computed and len(number.as_tuple().digits) >= _QUOTIENT_DIGITS
+        is_float = b'"' not in value and not exceeds_double(found[0])
+        is_noisy = (is_quotient or is_float) and not found[0].isdigit()
+        return f"{number:.{_DOUBLE_DIGITS}g}".encode() if is_noisy else found[0]
+
+    return _NUMBER.sub(shortened, _BEYOND_MICROSECONDS.sub(b"", value))
 
 
 def postgresql_rounding(output: str, modifier: int) -> Rounds | None:

@@ -35,6 +35,14 @@ _decode_object = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_string = msgspec.json.Decoder(str).decode
 
 
+class ColumnTypeError(ValueError):
+    """Raised by a converter whose message says how to alter its column."""
+
+
+class NeedsAlteration(Rejected):
+    """Tells the user to alter a column, which must therefore stay even if this batch has added it."""
+
+
 class Column(NamedTuple):
     convert: Converter
     is_required: bool
@@ -163,7 +171,8 @@ def plan_runs(table: Table, entries: Iterable[Entry], settings: Settings) -> lis
         hint = binary_key_hint([key]) if fields is None else ""
         if is_quoted(key, table, settings) and table.key[0] not in (fields or ()):
             hint = '; the record\'s key is in quotes, which key_format = "json" removes'
-        raise Rejected(f"the record does not fit the table {table.name}: {error}{hint}", position) from error
+        kind = NeedsAlteration if isinstance(error.__cause__, ColumnTypeError) else Rejected
+        raise kind(f"the record does not fit the table {table.name}: {error}{hint}", position) from error
 
 
 def untouched_columns(table: Table, runs: Iterable[Run]) -> set[str]:

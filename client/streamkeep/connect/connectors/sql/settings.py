@@ -46,6 +46,8 @@ class Settings(RegistrySettings):
     """Create missing tables and add missing columns, with the types that the records publish or show."""
     ignore_unknown_fields: bool = False
     """Drop fields that have no column, instead of rejecting the record."""
+    rounded_columns: list[str] = field(default_factory=list, kw_only=True)
+    """The columns in which the database may round values, instead of the sink rejecting them."""
     offsets_table: str = "streamkeep_offsets"
     """The table for the sink's offsets, created if it is missing. Connectors can share it."""
     time_format: str | dict[str, str] | None = None

@@ -98,7 +98,7 @@ def _exact_decimal(value: bytes) -> str:
     if not number.is_finite() or exceeds_sqlite_numeric(str(number).encode()):
         raise ValueError(
             f"SQLite cannot store {text_of(value)[:100]} as a number, of which it keeps 15 digits; declare "
-            "the column as NUMERIC to round such values, or as TEXT to keep them"
+            "the column as TEXT to keep such values, or as NUMERIC and list it in rounded_columns"
         )
     return str(number)
 

@@ -37,9 +37,11 @@ from streamkeep.connect.connectors.sql.new_columns import new_columns
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
+from streamkeep.connect.connectors.sql.rounding import reject_rounded
 from streamkeep.connect.connectors.sql.rows import (
     NULL,
     Entry,
+    NeedsAlteration,
     Run,
     Table,
     binary_key_hint,
@@ -73,8 +75,6 @@ class Writer:
         self._engine = create_engine(settings.url, context.policy, settings.timeout_s)
         self._offsets = OffsetTable(settings.schema, settings.offsets_table, context)
         self._topics: set[str] = set()
-        self._rounded: set[tuple[str, str]] = set()
-        """The tables and columns whose rounding has been reported."""
         self._unfilled: set[tuple[str, str, str]] = set()
         self._without_quotes: set[str] = set()
         """The tables that were found to have no key in quotes."""
@@ -190,10 +190,8 @@ class Writer:
                 names = sorted(set(map(self._settings.table_of, topics)))
                 try:
                     plans = [self._plan(connection, name, records) for name in names]
-                except Rejected as error:
-                    # A bad record leaves no column behind, unless the user is told to alter one.
-                    if "ALTER TABLE" in str(error):
-                        changes.commit()
+                except NeedsAlteration:  # Any other bad record leaves no column behind.
+                    changes.commit()
                     raise
             hint = binary_key_hint(record.key for record in records if record.value is None)
             with rejecting_bad_rows(hint), connection.begin():
@@ -268,7 +266,7 @@ class Writer:
         if self._settings.schema_registry:
             reject_confused_strings(table, entries, records)
         runs = plan_runs(table, entries, self._settings)
-        self._warn_of_rounding(table, entries)
+        reject_rounded(table, entries, records, self._settings)
         if entries and are_rows([records[entries[0].position]]):
             self._notice_untouched_columns(table, runs)
         return table, runs
@@ -404,22 +402,6 @@ class Writer:
                 *names,
             )
         self._unfilled |= unfilled
-
-    def _warn_of_rounding(self, table: Table, entries: Sequence[Entry]) -> None:
-        """Warn, once for each column, of values that have more digits than the column keeps."""
-        rows = [each.fields for each in entries if each.fields]
-        for field in set[str]().union(*rows):
-            name = table.column_of(field)
-            if name and (rounds := table.columns[name].rounds) and (table.name, name) not in self._rounded:
-                values = {each.get(field, NULL) for each in rows}
-                if any(map(rounds, values)):
-                    self._rounded.add((table.name, name))
-                    log.warning(
-                        "the database rounds values in column %r of the table %s; to keep all their digits, "
-                        "give the column a wider type",
-                        name,
-                        table.name,
-                    )
 
     def _extend(
         self,

@@ -1,0 +1,69 @@
+"""A value that its column would round is a failed record, unless its further digits mean nothing."""
+
+import tomllib
+
+import pytest
+
+from streamkeep.connect import Record, Rejected
+from streamkeep.connect.connectors.sql.rounding import postgresql_rounding, reject_rounded
+from streamkeep.connect.connectors.sql.rows import Column, Table, parse, text_of
+from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.datatypes.declarations import HINTS_HEADER
+
+CENTS, FLOAT, DOUBLE = ("numeric_out", (20 << 16 | 2) + 4), ("float4out", -1), ("float8out", -1)
+SECONDS, TIMESTAMP = ("timestamp_out", 0), ("timestamp_out", -1)
+NANOSECONDS, THIRD = b'"2024-03-25T10:00:00.123456789Z"', b"0." + b"3" * 28
+
+
+def check(kind, *records, key=(), **settings):
+    column = Column(text_of, False, False, rounds=postgresql_rounding(*kind))
+    settings = Settings("sqlite://", **settings)
+    entries = [parse(position, each, settings) for position, each in enumerate(records)]
+    reject_rounded(Table("t", {"v": column}, key), entries, records, settings)
+
+
+def row(value, headers=()):
+    return Record("t", b'{"V":%b}' % value, headers=headers)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (CENTS, b"0.001"),
+        (CENTS, b"[1.5, 0.001]"),
+        (CENTS, b"0.3333333333333333"),
+        (CENTS, b'"12345678901234.004"'),
+        (FLOAT, b"16777217"),
+        (DOUBLE, b"9007199254740993"),
+        (DOUBLE, THIRD),
+        (SECONDS, b'"2024-03-25T23:59:59.7Z"'),
+    ],
+)
+def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, value):
+    records = [row(b"1"), row(value), row(b"null"), row(value)]
+    with pytest.raises(Rejected, match="column 'v'") as error:
+        check(kind, *records, rounded_columns=["other"])
+    assert error.value.indexes == (1, 3)
+    advice = tomllib.loads(str(error.value).split("`")[1])
+    assert advice == {"rounded_columns": ["other", "v"]}
+    check(kind, *records, **advice)
+
+
+@pytest.mark.parametrize(
+    ("kind", "record"),
+    [
+        (CENTS, row(b'"1.500"')),
+        (CENTS, row(b"0.30000000000000004")),
+        (FLOAT, row(b"0.10000000149011612")),
+        (DOUBLE, row(THIRD, [(HINTS_HEADER, b"V=decimal")])),
+        (TIMESTAMP, row(NANOSECONDS)),
+    ],
+)
+def test_the_noise_of_floats_quotients_and_clocks_is_no_loss(kind, record):
+    check(kind, record)
+
+
+@pytest.mark.parametrize("record", [row(NANOSECONDS), Record("t", None, NANOSECONDS.strip(b'"'))])
+def test_a_key_is_never_rounded_into_another_rows(record):
+    with pytest.raises(Rejected, match="column 'v'"):
+        check(TIMESTAMP, record, key=("v",))
