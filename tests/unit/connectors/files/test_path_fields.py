@@ -1,7 +1,6 @@
 """A row is in the folder of missing values only if its value is missing, and not merely renamed."""
 
 import re
-import shutil
 
 import duckdb
 import pytest
@@ -24,7 +23,7 @@ def values(lake):
 async def test_a_field_that_no_record_has_had_is_an_error_unless_it_is_optional(lake, level):
     lake.settings = {"partition_by": (level,)}
     records = lake.records({"m": {"time": 1}})
-    with pytest.raises(Refused, match=r"no record has had the field '(m\.)?at'") as error:
+    with pytest.raises(Refused, match=r"lacks the field '(m\.)?at'") as error:
         await lake.write(records)
     assert not lake.folders()
     lake.settings |= advised(error.value, "optional_fields")
@@ -38,9 +37,10 @@ async def test_a_field_that_plain_json_renames_stops_the_sink(lake, settings, be
     lake.settings = {"partition_by": ("day(at)",), **settings}
     await lake.flush({"id": 1, "at": DAY}, {"id": 2, "at": DAY, **between})
     records = lake.records({"id": 3, "placed": DAY})
-    with pytest.raises(Refused, match="lacks the field 'at', and has 'placed'") as error:
+    with pytest.raises(Refused, match="lacks the field 'at'") as error:
         await lake.write(records)
-    await lake.write(list(map(Rename(**advised(error.value, "fields")), records)))
+    advice = str(error.value).replace("NEW_NAME", "placed")
+    await lake.write(list(map(Rename(**advised(advice, "fields")), records)))
     assert values(lake) == [DAY, DAY]
 
 
@@ -55,16 +55,25 @@ async def test_a_nested_rename_among_earlier_records_stops_the_sink(lake, rename
     assert values(lake) == [DAY, NULL]
 
 
-@pytest.mark.parametrize("has_catalog", [True, False])
-async def test_a_field_may_be_null_or_sometimes_absent(lake, has_catalog):
-    lake.settings = {"partition_by": ("c",)}
-    await lake.flush({"id": 1}, {"id": 2, "c": "x"})
-    if not has_catalog:
-        shutil.rmtree(lake.folder / ".columns")
-    await lake.flush({"id": 3})
-    await lake.flush({"id": 4, "c": None, "new": 1})
-    await lake.flush({"id": 5, "newer": 1}, types="id=integer,c=text,newer=integer")
-    assert values(lake) == [*[NULL] * 4, "x"]
+async def test_a_field_that_moves_into_an_existing_object_stops_the_sink(lake):
+    lake.settings = {"partition_by": ("day(at)",)}
+    await lake.flush({"at": DAY, "m": {"by": "ann"}})
+    with pytest.raises(Refused, match="lacks the field 'at'"):
+        await lake.flush({"m": {"by": "ann", "at": DAY}})
+
+
+async def test_the_advice_keeps_the_fields_that_are_optional_already(lake):
+    lake.settings = {"partition_by": ("a", "b"), "optional_fields": ("a",)}
+    with pytest.raises(Refused) as error:
+        await lake.flush({"id": 1})
+    assert advised(error.value, "optional_fields") == {"optional_fields": ["a", "b"]}
+
+
+async def test_a_field_may_be_null_or_unset_in_its_schema(lake):
+    lake.settings = {"partition_by": ("m.c",)}
+    await lake.flush({"m": {"c": None}}, {"m": None})
+    await lake.flush({"id": 5}, types="id=integer,m=struct<c: text>")
+    assert values(lake) == [NULL] * 2
 
 
 async def test_the_guides_query_sees_a_deletion_in_the_folder_of_missing_values(lake):

@@ -33,11 +33,6 @@ class FolderColumns:
     """The text parts that already hold other types as text, or may, and so take any value."""
     large_integers: set[FieldPath] = field(default_factory=set)
     """The integer parts with a value that a double would round."""
-    path_fields: set[str] = field(default_factory=set)
-    """The fields in `partition_by` that some record has had."""
-    unrelated: set[FieldPath] = field(default_factory=set)
-    """A field in `partition_by`, followed by the path of one that is not its new name, since a record had
-    both with different values. After "" are the fields of surveyed files, which count for all."""
     record_types: set[str] = field(default_factory=set)
     """The first two names of record types, which are enough to tell that there are several."""
     sinks: set[str] = field(default_factory=set)
@@ -70,8 +65,6 @@ class FolderColumns:
             {name: str(each) for name, each in self.types.items()},
             self.mixed_text,
             self.large_integers,
-            self.path_fields,
-            self.unrelated,
             self.record_types,
             self.sinks,
             self.copies,
@@ -92,8 +85,6 @@ class FolderColumns:
             {name: with_nulls(parse_type(each, is_published=True)) for name, each in stored.types.items()},
             stored.mixed_text,
             stored.large_integers,
-            stored.path_fields,
-            stored.unrelated,
             stored.record_types,
             stored.sinks,
             stored.copies,
@@ -110,8 +101,6 @@ class _Stored(msgspec.Struct):
     types: dict[str, str]
     mixed_text: set[FieldPath]
     large_integers: set[FieldPath]
-    path_fields: set[str]
-    unrelated: set[FieldPath]
     record_types: set[str]
     sinks: set[str]
     copies: dict[str, str]

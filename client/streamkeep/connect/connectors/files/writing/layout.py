@@ -13,7 +13,7 @@ from streamkeep.connect import Record, Refused, Rejected
 from streamkeep.connect.connectors.files.writing.column_choice import UNDECLARED, ColumnChoice
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
 from streamkeep.connect.connectors.files.writing.json_decimals import JsonDecimals, publishes_decimals
-from streamkeep.connect.connectors.files.writing.path_fields import PathField
+from streamkeep.connect.connectors.files.writing.path_fields import lacking_field, lacks_field
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
 from streamkeep.connect.connectors.files.writing.renaming import Renaming
 from streamkeep.connect.connectors.files.writing.rows import RECORD_TYPE, Rows, changes_of, chunks_of
@@ -82,8 +82,7 @@ class Layout:
         return self.file_format == "jsonl" and publishes_decimals(records)
 
     def needs_catalog(self, records: Sequence[Record]) -> bool:
-        has_path_fields = any(level.needs_field for level in self.levels)
-        return has_path_fields or self.keeps_names(records) or self.has_json_decimals(records)
+        return self.keeps_names(records) or self.has_json_decimals(records)
 
     def arrange(self, records: Sequence[Record], folder: FolderColumns, sink: str) -> Contents:
         """Group the records by output folder, and choose columns that merge with those of `folder`.
@@ -115,10 +114,11 @@ class _Flush:
         self._hints: dict[str, ColumnType] = {}
         self._paths_use_metadata = any(level.field.startswith("_") for level in layout.levels)
         self._watched = [
-            PathField(level, self._folder)
+            level
             for level in layout.levels
             if level.needs_field and not (layout.has_literal_paths or level.field in layout.optional_fields)
         ]
+        self._lacking: list[str] = []
 
     def contents(self) -> Contents:
         self._add_record_type()
@@ -127,7 +127,8 @@ class _Flush:
         if self._rejected:
             cause = next(iter(self._rejected))
             raise Rejected(cause, *self._rejected[cause])
-        self._check_path_fields()
+        if self._lacking:
+            raise lacking_field(self._lacking[0], self._layout.optional_fields)
         if RECORD_TYPE in self._names:  # It gives way to a field, as it does in `streamctl sql`.
             self._rows.metadata.pop(RECORD_TYPE, None)
         declared = self._declared()
@@ -222,8 +223,7 @@ class _Flush:
             rows = list(map(self._path_fields, records, rows))
         if self._paths_use_metadata:
             rows = self._rows.with_metadata(records, rows)
-        for watched in self._watched:
-            watched.add(records, rows)
+        self._lacking += [each.field for each in self._watched if lacks_field(each, names, records, rows)]
         for index, (record, row) in enumerate(zip(records, rows, strict=True), start):
             try:
                 self._folders[folder_of(levels, row, record.timestamp_ms, names)].append(record)
@@ -237,10 +237,6 @@ class _Flush:
                     self._folder.column_path((it,))[0]: each for it, each in decode_object(record.key).items()
                 }
         return fields
-
-    def _check_path_fields(self) -> None:
-        for watched in self._watched if any(values_of(self._records)) else ():
-            watched.check()
 
     # --- columns ---
 

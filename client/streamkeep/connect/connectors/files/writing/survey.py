@@ -46,7 +46,6 @@ async def survey(destination: Destination, topic: str, file_format: str, context
             if file_format == "jsonl":
                 seen.update(types.items())
     columns.numbers = _numbers_among(seen)
-    columns.unrelated.update(("", *path) for path in columns.names)
     for name, column_type in columns.types.items():
         columns.mixed_text.update(path for path, part in parts_of(column_type, (name,)) if part == TEXT)
     if conflicts:
