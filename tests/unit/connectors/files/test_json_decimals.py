@@ -55,11 +55,29 @@ async def test_whole_prices_do_not_make_a_reader_round_later_ones(lake):
 
 async def test_every_digit_reaches_the_files_source(lake):
     prices = ["1" * 40 + "." + "1" * 40, "-0.000000000000000010", "1.50"]
+    lake.settings["columns"] = {"v": "double"}
     await lake.flush(*({"v": each} for each in prices), **PRICE)
     with files(lake)[0].open("rb") as file:
         chunks = TextReader(file, Progress("a", ""), "utf-8", None).chunks(settled=True)
         values = [decode(row.value)["v"] for rows, _ in chunks for row in rows]
     assert [format(each, "f") for each in values] == prices
+
+
+@pytest.mark.parametrize("advice", [0, 1])
+@pytest.mark.parametrize("value", ["1.000000000000000001", "9007199254740993"])
+async def test_a_decimal_that_a_reader_would_round_fails_unless_its_column_is_declared(lake, value, advice):
+    await lake.flush({"v": "1.500000000000000000"}, **PRICE)
+    records = lake.records({"v": "2.5"}, {"v": value}, **PRICE)
+    with pytest.raises(Rejected, match=r"the field 'v' .* would round") as error:
+        await lake.write(records)
+    assert error.value.indexes == (1,)
+    await lake.follow(str(error.value).split(". To")[1 + advice], records)
+    assert written(lake)[-1] == (Decimal(value) if advice else value)
+
+
+async def test_a_whole_decimal_of_64_bits_is_read_exactly(lake):
+    await lake.flush({"v": str(2**63 - 1)}, types="v=decimal(20,0)")
+    assert lake.read() == [2**63 - 1]
 
 
 async def test_nested_decimals_are_numbers_and_other_strings_stay(lake):

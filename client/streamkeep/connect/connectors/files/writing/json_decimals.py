@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from itertools import groupby
 from typing import Any
 
@@ -17,6 +18,7 @@ from streamkeep.datatypes.declarations import JSON, TEXT, ColumnType, published_
 from streamkeep.datatypes.field_changes import FieldPath
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+_DOUBLE_DIGITS = 15
 
 
 def publishes_decimals(records: Sequence[Record]) -> bool:
@@ -30,6 +32,7 @@ class JsonDecimals:
     def __init__(self, folder: FolderColumns, declared: Mapping[str, ColumnType]) -> None:
         self._folder = folder
         self._as_they_are = [name for name, each in declared.items() if each in (TEXT, JSON)]
+        self._declared = declared
 
     def as_numbers(self, rows: list[dict[str, Any]], published: ColumnType) -> list[dict[str, Any]]:
         """Take rows and types with the folder's names. Raises ValueError for a string that is no number."""
@@ -56,12 +59,33 @@ class JsonDecimals:
         if self._folder.has_earlier_files and path not in self._folder.numbers:
             return text
         if not (number := _NUMBER.fullmatch(text)):
-            column = json.dumps(path[0], ensure_ascii=False)
-            raise ValueError(
-                f"the field {'.'.join(path)!r} has a decimal that is no JSON number, such as NaN. To write "
-                f'its values as strings, which queries must cast, set `columns = {{ {column} = "text" }}`'
-            )
-        self._folder.numbers.add(path)
+            raise _unfit(path, "is no JSON number, such as NaN")
         # A reader that samples only integers would round the later values.
-        needs_point = not any(number.groups()) and (published.size is None or published.size[1] > 0)
-        return msgspec.Raw(f"{text}.0" if needs_point else text)
+        if not any(number.groups()) and (published.size is None or published.size[1] > 0):
+            text += ".0"
+        if not _is_read_exactly(text) and (path[0],) not in self._declared_columns():
+            raise _unfit(path, "readers would round to a double", can_be_number=len(path) == 1)
+        self._folder.numbers.add(path)
+        return msgspec.Raw(text)
+
+    def _declared_columns(self) -> list[FieldPath]:
+        return [self._folder.column_path((name,)) for name in self._declared]
+
+
+def _is_read_exactly(number: str) -> bool:
+    """DuckDB, pandas and Polars take a number for a 64-bit integer, or else for a double."""
+    if len(number) <= _DOUBLE_DIGITS:
+        return True
+    exact = Decimal(number)
+    return (
+        -(2**63) <= exact < 2**63 if number.lstrip("-").isdigit() else exact == Decimal(repr(float(number)))
+    )
+
+
+def _unfit(path: FieldPath, why: str, *, can_be_number: bool = False) -> ValueError:
+    column = json.dumps(path[0], ensure_ascii=False)
+    as_number = f'. To write numbers with all their digits anyway, set `columns = {{ {column} = "double" }}`'
+    return ValueError(
+        f"the field {'.'.join(path)!r} has a decimal that {why}. To write its values as strings, which "
+        f'queries must cast, set `columns = {{ {column} = "text" }}`{as_number if can_be_number else ""}'
+    )
