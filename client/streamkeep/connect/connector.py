@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Annotated, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 
 from streamkeep.connect.context import Context
@@ -153,6 +153,10 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
     layout_version: ClassVar[int] = 0
     """Raise it when new code names files differently. When a write is repeated, `self.layout_version` is
     that of the first attempt."""
+
+    async def check_start(self, starts: Mapping[Partition, int]) -> None:
+        """Raise Refused if the sink must not begin these partitions at these offsets. It has never read
+        them, nor their namesakes in a deleted topic, or its offsets have been reset since."""
 
     @abstractmethod
     async def encode(self, span: Range, records: Sequence[Record]) -> EncodedT:

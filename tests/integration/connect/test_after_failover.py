@@ -57,7 +57,7 @@ async def test_a_sink_that_is_newer_than_the_restore_point_refuses_to_repeat_row
             await run_once(east.bootstrap, sink)
         await admin.failover("dr")
         await order(west, range(5, 8))
-        with pytest.raises(Refused, match="move them out of orders/"):
+        with pytest.raises(Refused, match="already has records"):
             await run_once(west.bootstrap, files)
         (earlier,) = out.glob("orders/*")
         earlier.unlink()

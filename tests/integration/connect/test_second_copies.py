@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from streamkeep import Producer
+from streamkeep import Admin, Producer
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.http.sink import HttpSink
 from streamkeep.connect.connectors.sql.sink import Sql
@@ -27,9 +27,10 @@ class Pipeline:
     def define(self, kind):
         http = {"url": self.server.url, "batch_wait_s": 0}
         sql = {"url": f"sqlite:///{self.file}", "table": "sales", "auto_create": True, "mode": "insert"}
-        self.config = {"record": http, "jsonl": http | {"format": "jsonl"}, "sql": sql}[kind]
+        files = {"path": str(self.file.parent)}
+        self.config = {"record": http, "jsonl": http | {"format": "jsonl"}, "sql": sql, "files": files}[kind]
         self.definition = {"name": f"copies{next(_names)}", "topics": [self.topic], "config": self.config}
-        self.definition["connector"] = "sql" if kind == "sql" else "http"
+        self.definition["connector"] = {"sql": "sql", "files": "files-sink"}.get(kind, "http")
         return self
 
     async def send(self, *ids, op="r", copy="", table="shop/public.sales"):
@@ -47,7 +48,12 @@ class Pipeline:
         with closing(sqlite3.connect(self.file)) as connection, connection:
             return connection.execute(statement).fetchall()
 
+    def files(self):
+        return sorted(self.file.parent.rglob("*.jsonl"))
+
     def ids(self):
+        if self.definition["connector"] == "files-sink":
+            return [json.loads(line)["id"] for each in self.files() for line in each.read_bytes().split()]
         if self.definition["connector"] == "sql":
             return [each for (each,) in self.sql("select id from sales order by rowid")]
         return [json.loads(line)["id"] for each in self.server.requests for line in each.body.splitlines()]
@@ -126,4 +132,55 @@ async def test_a_sink_of_an_earlier_release_goes_on_until_a_copy(pipeline, monke
     await pipeline.send(1, copy=SECOND)
     with pytest.raises(Refused, match=STOP):
         await pipeline.run()
+    assert pipeline.ids() == [1]
+
+
+@pytest.mark.parametrize("remedy", ["empty", "append"])
+async def test_a_new_file_sink_stops_before_it_repeats_a_folders_records(pipeline, remedy):
+    await pipeline.define("files").send(1, 2)
+    await pipeline.run()
+    await pipeline.define("files").send(3)
+    for _ in range(2):
+        with pytest.raises(Refused, match="already has records"):
+            await pipeline.run()
+    if remedy == "empty":
+        pipeline.files()[0].unlink()
+    else:
+        pipeline.config["on_second_copy"] = "append"
+    await pipeline.run()
+    assert pipeline.ids() == ([1, 2, 3] if remedy == "empty" else [1, 2, 1, 2, 3])
+
+
+async def test_a_file_sink_continues_beside_the_files_of_a_deleted_topic(pipeline, cluster):
+    await pipeline.define("files").send(1)
+    await pipeline.run()
+    async with Admin(cluster.bootstrap) as admin:
+        await admin.delete_topic(pipeline.topic)
+    await cluster.create_topic(pipeline.topic)
+    await pipeline.send(2)
+    await pipeline.run()
+    assert sorted(pipeline.ids()) == [1, 2]
+
+
+async def test_the_files_sink_writes_no_update_as_another_row_unless_it_is_told_to(pipeline):
+    await pipeline.define("files").send(1, 2, op="c")
+    await pipeline.send(1, op="u")
+    with pytest.raises(Refused, match="metadata = true"):
+        await pipeline.run()
+    assert pipeline.ids() == [1, 2]
+    pipeline.config["metadata"] = False
+    await pipeline.run()
+    assert pipeline.ids() == [1, 2, 1]
+
+
+async def test_the_files_sink_asks_for_metadata_before_it_writes_a_compacted_topic(pipeline, cluster):
+    pipeline.topic += "-table"
+    async with Admin(cluster.bootstrap) as admin:
+        await admin.create_topic(pipeline.topic, partitions=1, settings={"cleanup_policy": "compact"})
+    await pipeline.define("files").send(1)
+    with pytest.raises(Refused, match="metadata = true"):
+        await pipeline.run()
+    assert not pipeline.files()
+    pipeline.config["metadata"] = True
+    await pipeline.run()
     assert pipeline.ids() == [1]

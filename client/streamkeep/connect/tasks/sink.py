@@ -12,7 +12,7 @@ import msgspec
 
 from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.connect.connector import Batching, TransactionalSink
+from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
 from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
 from streamkeep.connect.errors import Refused, rewrite_advice
 from streamkeep.connect.records import Range, Record
@@ -196,6 +196,14 @@ class SinkRun:
             await consumer.beginning_offsets(newly_assigned),
         )
         checkpoints = await self._checkpoints.read()
+        if isinstance(self._writer.sink, PlannedSink):
+            begun = {(each.topic, each.number) for each in checkpoints}
+            starts = {
+                each.partition: earliest[key]
+                for key, each in newly_assigned.items()
+                if (key.topic, key.partition) not in begun and not self._own_checkpoint(committed[key])
+            }
+            await self._writer.sink.check_start(starts)
         if self._repeats_rows:
             await self._copies.load(each.partition for each in newly_assigned.values())
         for key, buffer in newly_assigned.items():
