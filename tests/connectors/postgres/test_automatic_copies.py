@@ -87,6 +87,22 @@ async def test_an_interrupted_second_copy_hides_no_change_and_repeats_no_row(cap
     assert (len(copies(capture)), capture.differences()) == (2, set())
 
 
+async def test_each_partition_has_all_its_rows_from_its_first_copied_row_on(capture, db):
+    """A file sink's advice replaces the partition's earlier files with these records."""
+    capture.definition["new_topics"] = {"partitions": 12}
+    await capture.run(fill(1, 100))
+    db.sql(FLAG)
+    await capture.run_one_batch(b"r")
+    await capture.run(fill(101, 140))
+    begun, keys = set(), []
+    for record in capture.records():
+        if b"flag" in dict(record.headers).get("copy", b""):
+            begun.add(record.partition)
+        if record.partition in begun:
+            keys.append(int(record.key))
+    assert sorted(keys) == list(range(1, 141))
+
+
 async def test_a_notice_of_the_last_release_starts_no_copy(capture, db, tmp_path):
     source = unpack(LAST_RELEASE, tmp_path, "client", "common", "protos")
     program = (

@@ -22,9 +22,12 @@ _STREAMED = ("snapshot", b"false")
 async def find_changed_keys(
     context: Context, snapshot: Snapshot, table: Table, output: Format, since_lsn: int
 ) -> AsyncIterator[Callable[[bytes | None], bool]]:
-    """Yield a test of whether the table's topic has a change of a key from `since_lsn` on. Everything that
-    the connector has written must be committed before this call."""
-    signature, count = output.signature(table), 0
+    """Yield a test of whether the table's topic has a change of a key within the copy that began at
+    `since_lsn`. Everything that the connector has written must be committed before this call.
+
+    In each partition the copy begins with its first row there, since readers may discard all before it.
+    """
+    signature, count, begun = output.signature(table), 0, set[int]()
     # A database without a name spills to a temporary file, so the keys need not fit in memory.
     with closing(sqlite3.connect("")) as keys:
         keys.execute("create table keys (key blob primary key) without rowid")
@@ -34,8 +37,10 @@ async def find_changed_keys(
             await consumer.assign(partitions)
             async with aclosing(consumer.records(until=ends)) as records:
                 async for record in records:
-                    is_change = _STREAMED in record.headers and signature in record.headers
-                    if is_change and parse_lsn((dict(record.headers)["lsn"] or b"").decode()) >= since_lsn:
+                    headers = dict(record.headers) if signature in record.headers else {}
+                    if "copy" in headers and parse_lsn((headers["lsn"] or b"").decode()) >= since_lsn:
+                        begun.add(record.partition)
+                    elif headers and _STREAMED in record.headers and record.partition in begun:
                         keys.execute("replace into keys values (?)", (record.key,))
                     if (count := count + 1) % _RECORDS_PER_TURN == 0:
                         await snapshot.give_way(table)
