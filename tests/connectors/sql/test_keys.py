@@ -22,6 +22,7 @@ KEYS = [
 
 async def test_a_tombstone_deletes_its_row(delivery, target):
     target.sql("create type pair as (a int, b text)")
+    delivery.config["rounded_columns"] = ["id"]
     for number, (kind, value, key) in enumerate(KEYS):
         target.sql("drop table if exists items", f"create table items (id {kind} primary key)")
         await delivery.run((key, {"id": value}), *[(key, None)] * (number % 2 + 1))

@@ -35,6 +35,7 @@ async def test_values_are_compared_as_the_database_stores_them(delivery):
         "ratio": 0.1,
     }
     row |= {"tags": [1, None], "doc": {"b": 1, "a": [2]}} if more else {}
+    delivery.config["rounded_columns"] = ["price"]
     await delivery.run((1, {**row, "id": "1.0"}), (1, {**row, "id": "1.00", "ok": False}))
     result = await compare(delivery.cluster, delivery.definition)
     assert (result.rows, result.differences) == (1, [])

@@ -191,7 +191,8 @@ class Batch:
 
     def _deliver(self, cases):
         tables = [each for each in cases if each.has_webhook]
-        self._sink("sql", {"url": self._database.url}, cases)
+        means = ["mean_price", "mean_quantity"]  # They are compared as `real`.
+        self._sink("sql", {"url": self._database.url, "rounded_columns": means}, cases)
         if tables and self._webhook_config is None:
             self._webhook_config = self._configure_webhook(tables[0])
         self._sink("http", self._webhook_config, tables)
