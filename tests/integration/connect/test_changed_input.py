@@ -145,7 +145,7 @@ async def test_only_a_sink_that_had_the_row_suspects_a_missed_deletion(cluster, 
     assert await copy.run() == [(1,), (2,)]
     await copy.run(on_missed_deletions="refuse")
     await copy.run(name=f"{copy.topic}-new")
-    await copy.run(**lake | {"name": f"{copy.topic}-new-lake"})
+    await copy.run(**lake | {"name": f"{copy.topic}-new-lake", "config": {"url": str(tmp_path / "new")}})
     assert caplog.text.count("missed deletions") == 1
 
 
