@@ -187,10 +187,11 @@ def google(endpoint):
     ("store", "condition"), [(azure, "If-None-Match"), (google, "x-goog-if-generation-match")]
 )
 async def test_azure_and_gcs_are_sent_a_conditional_upload(cluster, s3, store, condition):
-    """This checks only the request: the endpoint is a stand-in."""
+    """This checks only the request: the endpoint is a stand-in, in which the sink must not list files."""
     topic = await fill(cluster, [7])
     with gateway_to(s3, 200) as gateway:
-        await run_once(cluster.bootstrap, define(s3, topic, format="jsonl", **store(gateway.endpoint)))
+        config = store(gateway.endpoint) | {"format": "jsonl", "on_second_copy": "append"}
+        await run_once(cluster.bootstrap, define(s3, topic, **config))
     ((path, headers, body),) = gateway.requests
     assert unquote(path).startswith(f"/lake/p/{topic}/") and condition in headers
     assert json.loads(body)["n"] == 7

@@ -10,7 +10,7 @@ from decimal import Decimal
 from functools import partial
 
 from streamkeep.connect import Record
-from streamkeep.connect.connectors.sql.rows import NULL, Entry, NeedsAlteration, Table, key_fields
+from streamkeep.connect.connectors.sql.rows import NULL, Entry, Fields, NeedsAlteration, Table, key_fields
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import are_rows
 from streamkeep.datatypes.declarations import hinted_types
@@ -31,9 +31,7 @@ def reject_rounded(
     table: Table, entries: Sequence[Entry], records: Sequence[Record], settings: Settings
 ) -> None:
     """Reject the records with a value that one of the columns would round."""
-    rows = [each.fields or {} for each in entries]
-    if any(table.columns[name].rounds for name in table.key):
-        rows = [key_fields(it.key, table.key, settings) | row for it, row in zip(entries, rows, strict=True)]
+    rows = _rows_of(table, entries, settings)
     for field in sorted(set[str]().union(*rows)):
         name = table.column_of(field)
         if not name or name in settings.rounded_columns or table.columns[name].is_generated:
@@ -53,6 +51,13 @@ def reject_rounded(
                 f"type, or set `rounded_columns = {allowed}`",
                 *positions,
             )
+
+
+def _rows_of(table: Table, entries: Sequence[Entry], settings: Settings) -> list[Fields]:
+    """Return the entries' fields, with those of their keys if a key column rounds."""
+    if not any(table.columns[name].rounds for name in table.key):
+        return [each.fields or {} for each in entries]
+    return [key_fields(each.key, table.key, settings) | (each.fields or {}) for each in entries]
 
 
 def _without_noise(value: bytes, record: Record) -> bytes:
