@@ -11,6 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 from shlex import quote
+from uuid import uuid4
 
 import psutil
 
@@ -24,6 +25,8 @@ exec {ssh} -F none -i {key} -o BatchMode=yes -o ConnectTimeout=10 -o LogLevel=ER
 """
 _IN_CGROUP = 'echo $$ > "$0/cgroup.procs" && exec "$@"'
 _FIRE_AT_ONCE = "[Timer]\nOnActiveSec=1\nAccuracySec=1\nRandomizedDelaySec=0\n"
+_OWN_KERNEL = "[Service]\nBindReadOnlyPaths=/etc/boot-id:/proc/sys/kernel/random/boot_id\n"
+"""A unit's sandbox uncovers the real boot id, so all brokers would seem to share one endless boot."""
 
 
 def _run(*command):
@@ -61,6 +64,7 @@ class Site(Network):
         home = self.folder / f"machine-{number}"
         if not (home / "disk").exists():
             self._install(home)
+        (home / "root/etc/boot-id").write_text(f"{uuid4()}\n")
         binds = [f"--bind-ro={source}:{target}" for source, target in images.BINDS.items()]
         binds += [f"--bind={self.folder}/shared:/mnt", f"--bind={home}/journal:/var/log/journal"]
         command = [
@@ -86,6 +90,9 @@ class Site(Network):
         layers = f"lowerdir={images.DEBIAN},upperdir={home}/disk/files,workdir={home}/disk/work"
         _run("mount", "-t", "overlay", "-o", layers, "none", home / "root")
         images.install_streamkeep(home / "root")
+        overrides = home / "root/usr/lib/systemd/system/streamkeep-broker.service.d"
+        overrides.mkdir()
+        (overrides / "kernel.conf").write_text(_OWN_KERNEL)
         (home / "root/root/.ssh").mkdir(exist_ok=True)
         shutil.copy(self.folder / "ssh-key.pub", home / "root/root/.ssh/authorized_keys")
 
