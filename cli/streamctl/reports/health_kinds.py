@@ -241,7 +241,12 @@ LOG_DIR_NOT_ONLINE = _passing(
     category="log-dir",
     audience=Audience.CLUSTER,
     template="{state}: {reason}",
-    cases={"no-reason": Wording(template="{state}")},
+    cases={
+        "no-reason": Wording(template="{state}"),
+        "offline": Wording(
+            step="repair the disk, or replace it if every partition has a leader, and restart the broker"
+        ),
+    },
 )
 """A log directory is full, stalled or offline.
 

@@ -69,6 +69,8 @@ def test_everything_that_ails_it_is_named() -> None:
     assert [each.kind for each in found(broker=BrokerInfo(broker_id=1, fenced=True))] == ["broker"]
     full = LogDir(path="/d", state=LogDirState.READ_ONLY, reason="full")
     assert rows(found(dirs=[full])) == [("log-dir", "1:/d", "read-only: full")]
+    full.state = LogDirState.OFFLINE
+    assert "restart the broker" in rows(found(dirs=[full]))[0][2]  # It never comes back by itself.
     assert rows(found(dirs=UnavailableError("gone"))) == [("broker", "1", "does not respond: gone")]
     alone = PartitionInfo(partition=4, leader=1, replicas=[1, 2], isr=[1])
     assert rows(found(alone)) == [("partition", "t:4", "under min ISR")]

@@ -283,8 +283,9 @@ def test_each_finding_about_a_log_directory_is_a_sentence_and_a_notice_is_no_fau
         LogDir(path="/b", state=ONLINE, free_bytes=1, total_bytes=100, replicas=[replica]),
     ]
     snapshot = Summarizer().add(Reading(0, ClusterState(DescribeQuorumResponse(), [], [], {1: dirs}), {}))
+    repair = "repair the disk, or replace it if every partition has a leader, and restart the broker"
     assert [each[:2] for each in findings(snapshot) if each.text.startswith("Log directory")] == [
-        ("bad", "Log directory 1:/a is offline: I/O error."),
+        ("bad", f"Log directory 1:/a is offline: I/O error; {repair}."),
         ("bad", "Log directory 1:/b: 1 damaged log cannot take records (t:0): bad checksum."),
         ("idle", "Log directory 1:/b: compaction is 9 B behind in t:0."),
         ("idle", "Log directory 1:/b: low on space, with 1 B left; its largest topics are t (9 B)."),
