@@ -60,6 +60,21 @@ def test_a_failed_or_unknown_copy_fails_a_healthy_cluster(report, tmp_path, monk
     assert requests[0][1] == path
 
 
+@pytest.mark.parametrize(("is_enabled", "is_active"), [(True, True), (True, False), (False, False)])
+def test_an_enabled_service_that_does_not_run_fails_a_healthy_cluster(
+    report, tmp_path, monkeypatch, is_enabled, is_active
+):
+    unit = "streamkeep-registry.service"
+    monkeypatch.setattr(monitor, "run_check", lambda command: (is_active or unit not in command, ""))
+    (tmp_path / unit).touch()
+    if is_enabled:
+        (tmp_path / "multi-user.target.wants").mkdir()
+        (tmp_path / "multi-user.target.wants" / unit).symlink_to(tmp_path / unit)
+    with stand_in() as (server, requests):
+        report(f"{server}/a", "true")
+    assert requests[0][1] == ("/a/fail" if is_enabled and not is_active else "/a")
+
+
 @pytest.mark.parametrize("unit", ["streamkeep-copy", "streamkeep-prune"])
 @pytest.mark.parametrize(
     ("installed_days", "succeeded_days", "path"),

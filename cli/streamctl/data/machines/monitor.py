@@ -43,6 +43,15 @@ def run_check(command: list[str]) -> tuple[bool, str]:
     return done.returncode == 0, done.stdout.decode(errors="replace")
 
 
+def service_problems() -> list[str]:
+    """The cluster does not know its registries, gateways and consoles, so its health leaves them out."""
+    return [
+        f"{unit.name} is not running. See `journalctl -u {unit.name}`.\n"
+        for unit in sorted(UNITS.glob("multi-user.target.wants/streamkeep-*.service"))
+        if not run_check(["systemctl", "is-active", unit.name])[0]
+    ]
+
+
 def vault_problems() -> list[str]:
     problems = []
     for unit in (each for each in VAULT_UNITS if (UNITS / each).exists()):
@@ -106,7 +115,7 @@ def main(url_file: str, *command: str) -> int:
     if not url.lower().startswith(("https://", "http://")):
         sys.exit(f"Error: {url_file} has no https:// or http:// URL")
     is_healthy, output = run_check(list(command))
-    problems = vault_problems()
+    problems = service_problems() + vault_problems()
     text = "".join([*problems, output])
     sys.stdout.write(text)
     is_fine = is_healthy and not problems
