@@ -66,6 +66,7 @@ DOCUMENTED = {
     "transactions_v1: stored epoch": [2],
     "refused_heartbeats: unknown group": ["UNKNOWN_MEMBER_ID", "UNKNOWN_MEMBER_ID"],
     "reconciling: commit of another member's partition": ["STALE_MEMBER_EPOCH"],
+    "share_defaults: share.auto.offset.reset": [("earliest", 5)],
     "share_defaults: share.isolation.level": [("read_committed", 5)],
     "share_configs: share.record.lock.duration.ms=60001": ["NONE"],
     "share_configs: share.isolation.level=read_uncommitted": ["INVALID_CONFIG"],
@@ -77,6 +78,7 @@ DOCUMENTED = {
     "share_acknowledgements: beyond the end": [["INVALID_RECORD_STATE"]],
     "share_acknowledgements: a record as a gap": [[], ([], [(7, 7, 2)])],
     "share_limit: records delivered together": [[100, 100, 100, 100, 1]],
+    "share_limit: dropped": [[100]],
     "share_configs: errors.deadletterqueue.topic.name=dlq.a b": ["INVALID_CONFIG"],
     **{f"share_dead_letters: lag without {it}": [[1]] for it in ("dlq.closed", "unprefixed", "dlq.missing")},
 }

@@ -80,7 +80,7 @@ def share_configs(client):
 
 
 def share_start(client):
-    with Group(client, "share-latest", 2, {START: None}) as group:
+    with Group(client, "share-latest", 2, {START: "latest"}) as group:
         member = group.member()
         group.produce(2)
         yield "between the assignment and the first fetch", member.fetched(max_wait=2_000)

@@ -182,6 +182,8 @@ async def group_deletion_warnings(cluster: Cluster, groups: Collection[str]) -> 
 async def letters_to_discard(cluster: Cluster, queue: str, until: int | None) -> str:
     """Return how many dead letters a discard would skip, with the noun. A redrive takes the same ones."""
     info, end = await cluster.admin.describe_queue(queue), await dead_letter_end(cluster.client, queue, until)
+    if info.definition.share_group:
+        return "the records that have reached the delivery limit"
     if end is None or end.offset <= info.redrive_offset:
         return counted(0, "dead letter")
     # The host also counts the jobs of earlier redrives. Those can only become fewer between the two counts.

@@ -129,8 +129,8 @@ def dead_letter_topic(info: QueueInfo) -> str:
     """Return a queue's dead-letter topic. Raises InvalidRequestError if it is a share group's queue."""
     if group := info.definition.share_group:
         raise InvalidRequestError(
-            f"queue {info.queue} belongs to share group {group}, and so has no dead letters",
-            advice="The brokers' logs have the offsets of the records that the group has dropped.",
+            f"queue {info.queue} belongs to share group {group}, and so has no list of dead letters",
+            advice="The brokers' logs have the offsets of the records that the group has given up.",
         )
     return info.definition.dead_letters
 
@@ -150,9 +150,11 @@ def check_no_letters_hidden(info: QueueInfo) -> None:
 async def dead_letter_end(client: Client, queue: str, until: int | None) -> DeadLetterEnd | None:
     """Return the offset in the dead-letter topic before which dead letters are to be redelivered or
     discarded: `until` if it is given, or else the end of the queue's dead letters. Returns None if the queue
-    has never had a dead letter.
+    has never had a dead letter. Those of a share group have no offsets, and are taken all together.
     """
     info = await describe_queue(client, queue)
+    if info.definition.share_group and not until:
+        return DeadLetterEnd()
     try:
         (end,) = await offsets_of(client, [TopicPartition(dead_letter_topic(info), 0)], "latest")
     except UnknownTopicError:

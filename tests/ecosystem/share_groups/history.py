@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 DELIVERY_LIMIT = 5
 REJECTED, EXHAUSTED = "were rejected", "reached the delivery limit"
-_DROP = re.compile(rf"dropped records that ({REJECTED}|{EXHAUSTED}): (\S+)-(\d+) offsets ([\d,-]+)")
+_DROP = re.compile(rf"(?:dropped|set aside) records that ({REJECTED}|{EXHAUSTED}): (\S+)-(\d+) offsets ([\d,-]+)")
 
 
 @dataclass(slots=True)
@@ -61,7 +61,7 @@ class History:
 
 
 def logged_drops(log):
-    """Return the reason for each place whose record a broker has dropped."""
+    """Return the reason for each place whose record a broker has dropped or set aside."""
     return {
         (topic, int(partition), offset): reason
         for reason, topic, partition, ranges in _DROP.findall(log)

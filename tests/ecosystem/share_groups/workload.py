@@ -113,6 +113,8 @@ class Workload:
         )
 
     def _is_finished(self):
+        for queue in () if self._has_letters else QUEUES:
+            self._admin.discard_dead_letters(queue)
         queues = map(self._admin.describe_queue, QUEUES)
         return not any(each.is_incomplete or each.backlog or each.leased or each.waiting for each in queues)
 

@@ -8,7 +8,7 @@ from streamkeep import Consumer
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC
-from tests.simulated.queues.test_share_sessions import QUEUE, with_group
+from tests.simulated.queues.test_share_sessions import QUEUE, counts, with_group
 from tests.support.kafka.share_admin import RawShareGroup
 from tests.support.kafka.share_session import ACCEPT, REJECT, RELEASE
 
@@ -156,6 +156,58 @@ def test_unsetting_the_topic_drops_the_waiting_records_with_a_report(caplog):
 
     with_group(story)
     assert "share group g dropped records that were rejected: t-0 offsets 0-1 " in caplog.text
+
+
+async def exhaust(group, session):
+    """Send a record, and let its consumer release it or outlast its lock until it comes no more."""
+    await group.send(1)
+    for _ in range(2):
+        assert not await session.settle(await session.take(1), RELEASE)
+    await session.take(1)
+    await asyncio.sleep(11)
+    assert await session.poll() == []
+
+
+@pytest.mark.parametrize("remedy", ["redrive", "discard", "topic"])
+def test_without_a_topic_an_exhausted_record_is_kept_until_somebody_decides(remedy):
+    async def story(group):
+        host, other, _ = group.host_and_others()
+        await exhaust(group, session := group.session(other))
+        await group.send(2)
+        assert not await session.settle(await session.take(1), ACCEPT)
+        await reject(group, 1, session)
+        await group.end_broker(host, "kill")
+        await asyncio.sleep(60)
+        assert (found := await state(group))[:3] == (1, 0, 1) and f"queue redrive {QUEUE}" in found[3]
+        assert (await group.admin.list_group_offsets([QUEUE]))[QUEUE]["t", 0].offset == 0
+        if remedy == "redrive":
+            assert await group.admin.redrive_queue(QUEUE) == 1
+            assert counts(again := await session.take(1)) == [(0, 1)]
+            assert not await session.settle(again, ACCEPT)
+        elif remedy == "discard":
+            assert await group.admin.discard_dead_letters(QUEUE) == 1
+        else:
+            await group.admin.create_topic(TOPIC, partitions=1, settings=OPTED_IN, replication_factor=2)
+            assert not await configure(group, broker=other)
+        await asyncio.sleep(RETRY_S)
+        assert await state(group) == (0, remedy == "topic", 1 + (remedy == "discard"), "")
+
+    with_group(story, brokers=3)
+
+
+def test_a_kept_record_shows_as_a_stall_until_it_expires_with_its_deletion(caplog):
+    async def story(group):
+        await exhaust(group, group.session())
+        await asyncio.sleep(60)
+        stalled = 'group_stalled_seconds{group="g",topic="t"}'
+        assert group.world.metric(stalled, 1) > 30
+        await group.admin.delete_records({("t", 0): 1})
+        await asyncio.sleep(20)
+        assert await state(group) == (0, 0, 0, "")
+        assert (await group.admin.describe_queue(QUEUE)).expired == 1
+
+    with_group(story)
+    assert caplog.text.count("keeps records of t waiting") == 1
 
 
 def test_a_copy_that_is_too_large_waits_alone():

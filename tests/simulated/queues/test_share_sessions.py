@@ -92,11 +92,12 @@ def test_each_broker_delivers_only_the_partitions_of_its_session_until_the_limit
                 assert {each.partition for each in records} == {number}
                 seen.append(counts(records))
             assert seen == [[(0, 1), (1, 1)], [(0, 2), (1, 2)], [(0, 3)], [(1, 3)]]
+        assert await group.admin.discard_dead_letters(QUEUE) == 6
         metric = f'queue_outcomes_total{{outcome="discarded",queue="{QUEUE}"}}'
         assert group.world.metric(metric, group.host_and_others()[0]) == 6
 
     with_group(story, brokers=3, partitions=3)
-    assert "share group g dropped records that reached the delivery limit: t-2 offsets 1 " in caplog.text
+    assert "share group g set aside records that reached the delivery limit: t-2 offsets 1 " in caplog.text
 
 
 def test_each_type_of_acknowledgement_has_its_effect_and_an_expired_lock_refuses_all(caplog):

@@ -98,6 +98,8 @@ class Shares:
         while info is None or info.acknowledged + info.discarded + info.dead_lettered != len(self._written):
             await asyncio.sleep(0.3)
             with suppress(StreamkeepError):
+                if not self._has_letters:
+                    await world.admin.discard_dead_letters(QUEUE)
                 info = await world.admin.describe_queue(QUEUE)
             self._require(world.simulation.loop.time() < deadline_s, FINISHED, info)
             world.ledger.raise_violation()

@@ -18,8 +18,9 @@ Every record that the queue has read is in exactly one of these places:
     asleep     in the log, as a job for later              to wait, once it is due (`schedule.py`)
     finished   only as a count                             by a reset, or as a redriven dead letter
 
-A share group's records may also be undeliverable, until their dead letters are stored. Records that have not
-been read are *new*. Dead letters that were redriven are the new records of one more partition, DEAD_LETTERS.
+A share group's records may also be undeliverable, until they get dead letters, a redrive or a discard.
+Records that have not been read are *new*. Dead letters that were redriven are the new records of one more
+partition, DEAD_LETTERS.
 
 Three places decide which job goes next. `Dispatcher.lease` orders the kinds of jobs, `due.py` orders the due
 records of one kind, and `workers.py` chooses the member.
@@ -614,6 +615,22 @@ class Dispatcher:
                 self.outcomes["dead" if has_letters else "discarded"] += (count := each.end - each.start)
                 header.letters += count if has_letters else 0
                 header.discarded += 0 if has_letters else count
+
+    def clear_exhausted(self, *, discards: bool) -> int:
+        """Deliver again, or drop, the records that reached a share group's limit. Returns their number."""
+        found = [each for each in self.state if each.state == EXHAUSTED]
+        if discards:
+            self.finish_undeliverable((each[:3] for each in found), has_letters=False)
+        for each in () if discards else found:
+            self._wait(each._replace(state=WAITING, failures=0, losses=0), "released")
+        return sum(each.end - each.start for each in found)
+
+    def expire_exhausted(self) -> None:
+        """Forget the deleted ones among those records. Call this only while they get no dead letters."""
+        for partition, log_start in self._log_starts.items():
+            for run in self.state.runs_in_state(EXHAUSTED, partition, 0, log_start):
+                self._count_deleted(expired=sum(each.end - each.start for each in run))
+                self.state.remove(run)
 
     def release_except(self, member_id: str, kept: Iterable[OffsetRange]) -> None:
         """Make the records leased to the member available again, except those in `kept`.

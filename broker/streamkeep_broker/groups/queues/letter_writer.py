@@ -1,6 +1,7 @@
 """Writes the dead letters of a share group's queue, and only then finishes their records.
 
 Until then the records stay in the queue's stored state, so a new host takes over. It may repeat a letter.
+Without a dead-letter topic, those that reached the delivery limit stay there, and nothing is copied.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from streamkeep_common.image import TopicImage
 from streamkeep_common.limits import KIB
 from streamkeep_common.queues import consecutive
 from streamkeep_common.settings import TopicSettings
-from streamkeep_common.share_groups import COPY_RECORD, describe_offsets
+from streamkeep_common.share_groups import COPY_RECORD, DEAD_LETTER_TOPIC, describe_offsets, share_queue_name
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.groups_pb2 import ConfigSetter
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition
@@ -48,6 +49,10 @@ GATHER_S: Final = 0.02
 MAX_RETRY_S: Final = 2.0
 READ_TIMEOUT_S: Final = 3.0
 WARNING_INTERVAL_S: Final = 10.0
+_KEPT: Final = (
+    "they reached the delivery limit, and the group has no dead-letter topic; `streamctl queue redrive {0}` "
+    "delivers them again, and `streamctl queue discard {0}` drops them"
+)
 _NOWHERE: Final[tuple[int, int]] = -1, -1
 
 _logger = logging.getLogger(__name__)
@@ -85,6 +90,7 @@ class LetterWriter:
         self._environment = environment
         self._clock = environment.clock
         self._group, self._source = queue.definition.share_group, queue.definition.topic
+        self._kept = _KEPT.format(share_queue_name(self._group, self._source))
         self._woken = AutoResetEvent()
         self._fetched = AutoResetEvent()
         self._wanted = _NOWHERE
@@ -112,8 +118,8 @@ class LetterWriter:
             self.problem = ""
 
     def _report(self, problem: str) -> None:
-        self.problem = problem
-        if problem and (now_s := self._clock.monotonic()) >= self._next_warning_s:
+        is_known, self.problem = self.problem == problem == self._kept, problem
+        if problem and not is_known and (now_s := self._clock.monotonic()) >= self._next_warning_s:
             self._next_warning_s = now_s + WARNING_INTERVAL_S
             _logger.warning(
                 "share group %s keeps records of %s waiting: %s", self._group, self._source, problem
@@ -121,8 +127,12 @@ class LetterWriter:
 
     async def _pass(self) -> str:
         """Try each record once, and return the first problem. One partition's does not stop the others."""
-        ranges = [each for each in self._queue.state if each.state in UNDELIVERABLE]
         try:
+            if await self._keeps_all():
+                self._queue.dispatcher.expire_exhausted()
+                self._queue.wake()
+                return self._kept
+            ranges = [each for each in self._queue.state if each.state in UNDELIVERABLE]
             self._queue.flush()
             await self._store.wait_until_stored()  # Otherwise a record with a letter could come again.
             configs = await calls.describe_configs(self._environment.peers, self._group)
@@ -135,21 +145,27 @@ class LetterWriter:
                 if plan.destination.topic:
                     await self._write_all(plan, partition, list(found))
                 else:
-                    self._drop(list(found))
+                    self._drop([each for each in found if each.state == REJECTED])
             except StreamkeepError as error:
                 problems.append(f"cannot write to topic {plan.destination.topic}: {error.message}")
         return problems[0] if problems else ""
 
+    async def _keeps_all(self) -> bool:
+        """Return whether there is nothing to write or drop. That can last for weeks, so it must be cheap."""
+        if self._queue.state.records[REJECTED]:
+            return False
+        return not (await calls.read_configs(self._environment.peers, self._group)).get(DEAD_LETTER_TOPIC)
+
     def _drop(self, ranges: Sequence[Range]) -> None:
-        """Give up on records whose group no longer has a dead-letter topic."""
-        for state, found in groupby(sorted(ranges, key=attrgetter("state")), key=attrgetter("state")):
+        """Give up on rejected records whose group no longer has a dead-letter topic."""
+        if ranges:
             _logger.warning(
-                "share group %s dropped records that %s: %s-%d offsets %s (its dead-letter topic was unset)",
+                "share group %s dropped records that were rejected: %s-%d offsets %s (its dead-letter topic "
+                "was unset)",
                 self._group,
-                "were rejected" if state == REJECTED else "reached the delivery limit",
                 self._source,
                 ranges[0].partition,
-                describe_offsets((each.start, each.end) for each in found),
+                describe_offsets((each.start, each.end) for each in ranges),
             )
         self._queue.dispatcher.finish_undeliverable((each[:3] for each in ranges), has_letters=False)
         self._queue.wake()

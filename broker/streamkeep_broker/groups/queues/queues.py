@@ -363,14 +363,13 @@ class Queues:
     def redrive(self, name: str, end: DeadLetterEnd, *, discards: bool = False) -> int:
         """Redeliver the records below `end` in the queue's dead-letter topic, or skip them if `discards`.
 
-        Returns the number of dead letters affected.
+        Returns the number of dead letters affected. Those of a share group are its exhausted records.
         """
         queue = self.find(name)
         if queue.definition.share_group:
-            raise InvalidGroupRequestError(
-                f"queue {name} belongs to a share group, so it has no dead letters",
-                advice="To deliver records again, reset the group's offsets.",
-            )
+            count = queue.dispatcher.clear_exhausted(discards=discards)
+            queue.flush()
+            return count
         self._topic(end.topic_id, queue.definition.dead_letters)
         state, cursor = queue.state, queue.state.cursors.get(DEAD_LETTERS)
         letters = queue.dispatcher.letters

@@ -76,7 +76,7 @@ class _DeadLetterTopic:
 
 
 _ROWS: Final[list[tuple[str, SettingType, str | None, str]]] = [
-    (OFFSET_RESET, _OffsetReset(), "latest", "Where the group starts in a topic that is new to it."),
+    (OFFSET_RESET, _OffsetReset(), "earliest", "Where the group starts in a topic that is new to it."),
     (RENEWAL, Choice(("true", "false")), "true", "Whether consumers may renew their locks."),
     (ISOLATION, Choice(("read_committed",)), "read_committed", "Only committed records are delivered."),
     (DEAD_LETTER_TOPIC, _DeadLetterTopic(), "", "The topic for rejected and exhausted records."),

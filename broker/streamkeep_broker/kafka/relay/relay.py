@@ -29,7 +29,7 @@ class Notice(Enum):
     """What operators are told about records."""
 
     REJECTED = "dropped records that were rejected"
-    EXHAUSTED = "dropped records that reached the delivery limit"
+    EXHAUSTED = "set aside records that reached the delivery limit"
     EXPIRED = "took back records whose locks expired"
     ABANDONED = "took back records whose consumer closed its session or its connection"
 
@@ -139,10 +139,10 @@ class Relay:
                 self._outcomes["retried"].append(each[:3])
 
     def _drop(self, ranges: list[OffsetRange], notice: Notice) -> None:
-        if self.config.has_dead_letters:
-            self._outcomes["rejected" if notice is Notice.REJECTED else "exhausted"] += ranges
-        else:
-            self._outcomes["discarded"] += ranges
+        """Give records up. Only a rejection, which is the program's own decision, may discard them."""
+        rejected = "rejected" if self.config.has_dead_letters else "discarded"
+        self._outcomes[rejected if notice is Notice.REJECTED else "exhausted"] += ranges
+        if not self.config.has_dead_letters:
             self.notices[notice] += ranges
 
     def _release(self, is_chosen: Callable[[Arrival], bool]) -> None:

@@ -86,7 +86,19 @@ async def test_the_start_is_fixed_by_the_time_a_topic_is_assigned(world, _group)
 
 
 @simulated
+async def test_by_default_a_group_skips_nothing_also_in_a_topic_that_follows_its_subscription(world, group):
+    epoch = (await group.heartbeat(0, ["orders", "later"])).member_epoch
+    await world.admin.create_topic("later", partitions=1)
+    async with Producer(world.client()) as producer:
+        await producer.send_and_wait("later", b"first")
+    await group.heartbeat(epoch)
+    await world.sleep(1)
+    assert await group.progress() == {"orders": [(0, 3)], "later": [(0, 1)]}
+
+
+@simulated
 async def test_every_member_gets_an_added_partition_from_its_beginning(world, group):
+    assert not await group.configure({OFFSET_RESET: "latest"})
     epochs = {member: (await group.join("orders", member=member)).member_epoch for member in "ab"}
     assert (await group.heartbeat(epochs["a"])).assignment is None
     await world.admin.add_partitions("orders", 2)
@@ -158,6 +170,7 @@ async def test_only_an_empty_group_is_reset_or_deleted(world, group):
 
 @simulated
 async def test_a_queue_that_is_lost_under_its_members_restarts_without_skipping(world, group):
+    assert not await group.configure({OFFSET_RESET: "latest"})
     epoch = (await group.join("orders")).member_epoch
     with patch.object(calls, "count_members", return_value=0):
         await calls.delete_queue(world.broker._services.hosts.peers, "work.share.orders")
