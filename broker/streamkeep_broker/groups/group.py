@@ -318,6 +318,8 @@ class Groups:
         """The configs by group name. They are independent of whether the group exists."""
         self.setters: dict[str, list[ConfigSetter]] = {}
         """Who has set the dead-letter configs, for each name in `configs`."""
+        self.deleted_queues: dict[str, bytes] = {}
+        """The id of the topic that each deleted queue had."""
 
     def __iter__(self) -> Iterator[Group]:
         return iter(self._groups.values())
@@ -333,6 +335,7 @@ class Groups:
 
         Raises UnsupportedFeatureError for a record type that this broker version does not know.
         """
+        beside_groups = {"configs": self._set_configs, "deleted_queue": self._set_deleted_queue}
         for key, value in changes:
             kind = key.WhichOneof("key")
             if kind is None:
@@ -340,8 +343,8 @@ class Groups:
                     "a group record has a type that this broker version does not support"
                 )
             name = getattr(key, kind).group
-            if kind == "configs":
-                self._set_configs(name, value)
+            if kind in beside_groups:
+                beside_groups[kind](name, value)
                 continue
             group = self._groups.get(name) or Group(name)
             if kind == "offset":
@@ -362,6 +365,12 @@ class Groups:
                 self._groups.pop(name, None)
             else:
                 self._groups[name] = group
+
+    def _set_deleted_queue(self, name: str, value: GroupRecordValue | None) -> None:
+        if value is None:
+            self.deleted_queues.pop(name, None)
+        else:
+            self.deleted_queues[name] = value.deleted_queue.topic_id
 
     def _set_configs(self, name: str, value: GroupRecordValue | None) -> None:
         if value is None:

@@ -152,6 +152,7 @@ class GroupShard:
         self.queues.tick()
 
     async def expire(self) -> None:
+        self.queues.forget_deletions()
         topics, retention_ms = self._environment.topics, self._environment.offset_retention_ms
         for number, group in enumerate(list(self.store.groups), start=1):
             now_ms = self._environment.retention_clock.expiry_time_ms(retention_ms)

@@ -16,6 +16,7 @@ from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_proto.v1.group_records_pb2 import (
     ClassicMemberRecord,
     ConsumerMemberRecord,
+    DeletedQueueRecord,
     GroupConfigsRecord,
     GroupKey,
     GroupProducerKey,
@@ -85,6 +86,14 @@ def queue_change(group: str, definition: QueueDefinition | None) -> Change:
     """Return the record that stores the definition of a work queue, or deletes it if None."""
     value = None if definition is None else GroupRecordValue(queue=definition)
     return GroupRecordKey(queue=GroupKey(group=group)), value
+
+
+def deleted_queue_change(group: str, topic_id: bytes | None) -> Change:
+    """Return the record that remembers the deletion of a queue of this topic, or forgets it if None."""
+    value = (
+        None if topic_id is None else GroupRecordValue(deleted_queue=DeletedQueueRecord(topic_id=topic_id))
+    )
+    return GroupRecordKey(deleted_queue=GroupKey(group=group)), value
 
 
 def queue_slot_change(group: str, slot: int, record: QueueSlot | None) -> Change:

@@ -244,7 +244,7 @@ class GroupsService:
                 return GroupOutcome(group=name)
             await shares.vacate(name, validate_only=validate_only)
             async with self._host.confirmed(name) as shard:
-                changes = delete_group(shard.store.existing(name))
+                changes = shard.queues.deletion_mark(name) + delete_group(shard.store.existing(name))
                 if not validate_only:
                     shard.store.write(changes)
         except StreamkeepError as error:

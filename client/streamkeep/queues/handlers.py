@@ -55,6 +55,8 @@ class _Slot:
         """The job whose handler the task is waiting for."""
         self.abandoned: AnyJob | None = None
         """A job that is over, but whose thread or future could not be cancelled, and so keeps the slot."""
+        self.failure: BaseException | None = None
+        """Why its job has failed, if that is reported only once nothing runs for it any more."""
         self.deadline_s = inf
 
 
@@ -192,11 +194,11 @@ class HandlerPool:
             if self._tasks:
                 await asyncio.wait(list(self._tasks), timeout=CANCEL_TIMEOUT_S)
         finally:
-            for job in running:
-                self._member.release(job)
             for slot in self._slots:
                 self._free(slot, slot.abandoned or slot.job)
                 slot.thread.close()
+            for job in running:
+                self._member.release(job)
 
     # --- watching ---
 
@@ -226,7 +228,7 @@ class HandlerPool:
 
     def _check_deadlines(self, now_s: float, limit_ms: int) -> None:
         for slot in self._slots:
-            is_deaf = slot.job is not None and now_s > slot.deadline_s + CANCEL_TIMEOUT_S
+            is_deaf = slot.failure is None and now_s > slot.deadline_s + CANCEL_TIMEOUT_S
             if is_deaf and slot.job and state_of(slot.job).status == "leased":  # It ignores its cancellation.
                 self._failed(slot.job, self._overrun(slot.job))
         if all(now_s > slot.deadline_s + max(STUCK_S, limit_ms / 1_000) for slot in self._slots):
@@ -264,7 +266,10 @@ class HandlerPool:
 
     def _free(self, slot: _Slot, job: AnyJob | None) -> None:
         slot.abandoned, slot.deadline_s, slot.thread.call = None, inf, None
+        failure, slot.failure = slot.failure, None
         if job is not None:
+            if failure is not None:
+                self._member.fail(job, failure)
             self._member.handler_ended(job)
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
@@ -356,4 +361,9 @@ class HandlerPool:
         if state_of(job).status != "lost" and not isinstance(error, Retry | Reject | Postpone):
             message = "the handler failed on offset %d of %s-%d (delivery %d)"
             self._member.log(message, job.offset, job.topic, job.partition, job.delivery_count, error=error)
-        self._member.fail(job, error)
+        # Work that cannot be cancelled must overlap with neither the job's retry nor the next job of its key.
+        is_ordered = self._member.orders_by_key and job.key is not None
+        if is_ordered and (slot := next((it for it in self._slots if job in (it.job, it.abandoned)), None)):
+            slot.failure = error
+        else:
+            self._member.fail(job, error)

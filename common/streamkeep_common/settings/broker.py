@@ -302,7 +302,7 @@ BROKER_SETTINGS = SettingsTable(
             "kafka_share_delivery_limit",
             Integer(2, 10),
             "5",
-            "How often a share group delivers a record before it drops it. A group's "
+            "How often a share group delivers a record before it sets it aside. A group's "
             "`share.delivery.count.limit` overrides this.",
         ),
         (

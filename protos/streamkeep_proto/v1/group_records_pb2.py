@@ -26,7 +26,7 @@ from streamkeep_proto.v1 import groups_pb2 as streamkeep__proto_dot_v1_dot_group
 from streamkeep_proto.v1 import queues_pb2 as streamkeep__proto_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/group_records.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"\x87\x03\n\x0eGroupRecordKey\x12(\n\x05group\x18\x01 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x12*\n\x06member\x18\x02 \x01(\x0b\x32\x18.streamkeep.v1.MemberKeyH\x00\x12.\n\nassignment\x18\x03 \x01(\x0b\x32\x18.streamkeep.v1.MemberKeyH\x00\x12*\n\x06offset\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.OffsetKeyH\x00\x12\x33\n\x08producer\x18\x05 \x01(\x0b\x32\x1f.streamkeep.v1.GroupProducerKeyH\x00\x12(\n\x05queue\x18\x06 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x12\x31\n\nqueue_slot\x18\x07 \x01(\x0b\x32\x1b.streamkeep.v1.QueueSlotKeyH\x00\x12*\n\x07\x63onfigs\x18\x08 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x42\x05\n\x03key\"\x81\x04\n\x10GroupRecordValue\x12+\n\x05group\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.GroupRecordH\x00\x12>\n\x0f\x63onsumer_member\x18\x02 \x01(\x0b\x32#.streamkeep.v1.ConsumerMemberRecordH\x00\x12;\n\nassignment\x18\x03 \x01(\x0b\x32%.streamkeep.v1.MemberAssignmentRecordH\x00\x12-\n\x06offset\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRecordH\x00\x12\x36\n\x08producer\x18\x05 \x01(\x0b\x32\".streamkeep.v1.GroupProducerRecordH\x00\x12<\n\x0e\x63lassic_member\x18\x06 \x01(\x0b\x32\".streamkeep.v1.ClassicMemberRecordH\x00\x12/\n\x05queue\x18\x07 \x01(\x0b\x32\x1e.streamkeep.v1.QueueDefinitionH\x00\x12.\n\nqueue_slot\x18\x08 \x01(\x0b\x32\x18.streamkeep.v1.QueueSlotH\x00\x12\x34\n\x07\x63onfigs\x18\t \x01(\x0b\x32!.streamkeep.v1.GroupConfigsRecordH\x00\x42\x07\n\x05value\"\x19\n\x08GroupKey\x12\r\n\x05group\x18\x01 \x01(\t\"-\n\tMemberKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\"?\n\tOffsetKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\r\"\xac\x02\n\x0bGroupRecord\x12\x15\n\rprotocol_type\x18\x01 \x01(\t\x12\x13\n\x0bgroup_epoch\x18\x02 \x01(\x05\x12\x18\n\x10\x61ssignment_epoch\x18\x03 \x01(\x05\x12\x10\n\x08\x61ssignor\x18\x04 \x01(\t\x12\x16\n\x0e\x65mpty_since_ms\x18\x05 \x01(\x03\x12,\n\ndepartures\x18\x06 \x03(\x0b\x32\x18.streamkeep.v1.Departure\x12\x32\n\x07\x63lassic\x18\x07 \x01(\x0b\x32!.streamkeep.v1.ClassicGroupRecord\x12\x1d\n\x15uncommitted_topic_ids\x18\x08 \x03(\x0c\x12,\n\nlog_starts\x18\t \x03(\x0b\x32\x18.streamkeep.v1.LogStarts\"\x85\x01\n\tLogStarts\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x36\n\x07offsets\x18\x02 \x03(\x0b\x32%.streamkeep.v1.LogStarts.OffsetsEntry\x1a.\n\x0cOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\xb0\x01\n\x12GroupConfigsRecord\x12=\n\x06values\x18\x01 \x03(\x0b\x32-.streamkeep.v1.GroupConfigsRecord.ValuesEntry\x12,\n\x07setters\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.ConfigSetter\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x86\x01\n\x12\x43lassicGroupRecord\x12/\n\x05state\x18\x01 \x01(\x0e\x32 .streamkeep.v1.ClassicGroupState\x12\x15\n\rprotocol_name\x18\x02 \x01(\t\x12\x0e\n\x06leader\x18\x03 \x01(\t\x12\x18\n\x10rebalance_reason\x18\x04 \x01(\t\"\xf2\x01\n\x13\x43lassicMemberRecord\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\x0c\n\x04host\x18\x04 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x05 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\x06 \x01(\x05\x12\x11\n\tjoined_ms\x18\x07 \x01(\x03\x12\x31\n\tprotocols\x18\x08 \x03(\x0b\x32\x1e.streamkeep.v1.ClassicProtocol\x12\x12\n\nassignment\x18\t \x01(\x0c\"1\n\x0f\x43lassicProtocol\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08metadata\x18\x02 \x01(\x0c\"\xcb\x02\n\x14\x43onsumerMemberRecord\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x0c\n\x04rack\x18\x03 \x01(\t\x12\x31\n\x0csubscription\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Subscription\x12\x1a\n\x12session_timeout_ms\x18\x05 \x01(\x05\x12\x19\n\x11max_processing_ms\x18\x06 \x01(\x05\x12\x11\n\tjoined_ms\x18\x07 \x01(\x03\x12\x11\n\tprincipal\x18\x08 \x01(\t\x12\x0c\n\x04host\x18\t \x01(\t\x12\x10\n\x08has_left\x18\n \x01(\x08\x12\x33\n\x0bunconfirmed\x18\x0b \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\x12\x18\n\x10principal_groups\x18\x0c \x03(\t\"\x8b\x01\n\x16MemberAssignmentRecord\x12\x14\n\x0cmember_epoch\x18\x01 \x01(\x05\x12+\n\x04held\x18\x02 \x03(\x0b\x32\x1d.streamkeep.v1.HeldPartitions\x12.\n\x06target\x18\x03 \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\"L\n\x0eHeldPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\x14\n\x0csince_epochs\x18\x03 \x03(\x05\"\x8c\x01\n\x0cOffsetRecord\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x10\n\x08metadata\x18\x03 \x01(\t\x12\x16\n\x0e\x63ommit_time_ms\x18\x04 \x01(\x03\x12\x15\n\rmirror_period\x18\x05 \x01(\x04\x12\x15\n\ris_epoch_zero\x18\n \x01(\x08\"6\n\x10GroupProducerKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\"\xfd\x01\n\x13GroupProducerRecord\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x11\n\tmember_id\x18\x04 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x05 \x01(\x05\x12,\n\x07pending\x18\x06 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12\x12\n\nupdated_ms\x18\x07 \x01(\x03\x12\x31\n\x0cpending_jobs\x18\x08 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRanges\"+\n\x0cQueueSlotKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0c\n\x04slot\x18\x02 \x01(\r\"/\n\tQueueSlot\x12\x12\n\ngeneration\x18\x01 \x01(\x04\x12\x0e\n\x06\x63hange\x18\x02 \x01(\x0c*}\n\x11\x43lassicGroupState\x12\x11\n\rCLASSIC_EMPTY\x10\x00\x12\x1f\n\x1b\x43LASSIC_PREPARING_REBALANCE\x10\x01\x12 \n\x1c\x43LASSIC_COMPLETING_REBALANCE\x10\x02\x12\x12\n\x0e\x43LASSIC_STABLE\x10\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/group_records.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"\xb9\x03\n\x0eGroupRecordKey\x12(\n\x05group\x18\x01 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x12*\n\x06member\x18\x02 \x01(\x0b\x32\x18.streamkeep.v1.MemberKeyH\x00\x12.\n\nassignment\x18\x03 \x01(\x0b\x32\x18.streamkeep.v1.MemberKeyH\x00\x12*\n\x06offset\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.OffsetKeyH\x00\x12\x33\n\x08producer\x18\x05 \x01(\x0b\x32\x1f.streamkeep.v1.GroupProducerKeyH\x00\x12(\n\x05queue\x18\x06 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x12\x31\n\nqueue_slot\x18\x07 \x01(\x0b\x32\x1b.streamkeep.v1.QueueSlotKeyH\x00\x12*\n\x07\x63onfigs\x18\x08 \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x12\x30\n\rdeleted_queue\x18\t \x01(\x0b\x32\x17.streamkeep.v1.GroupKeyH\x00\x42\x05\n\x03key\"\xbd\x04\n\x10GroupRecordValue\x12+\n\x05group\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.GroupRecordH\x00\x12>\n\x0f\x63onsumer_member\x18\x02 \x01(\x0b\x32#.streamkeep.v1.ConsumerMemberRecordH\x00\x12;\n\nassignment\x18\x03 \x01(\x0b\x32%.streamkeep.v1.MemberAssignmentRecordH\x00\x12-\n\x06offset\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRecordH\x00\x12\x36\n\x08producer\x18\x05 \x01(\x0b\x32\".streamkeep.v1.GroupProducerRecordH\x00\x12<\n\x0e\x63lassic_member\x18\x06 \x01(\x0b\x32\".streamkeep.v1.ClassicMemberRecordH\x00\x12/\n\x05queue\x18\x07 \x01(\x0b\x32\x1e.streamkeep.v1.QueueDefinitionH\x00\x12.\n\nqueue_slot\x18\x08 \x01(\x0b\x32\x18.streamkeep.v1.QueueSlotH\x00\x12\x34\n\x07\x63onfigs\x18\t \x01(\x0b\x32!.streamkeep.v1.GroupConfigsRecordH\x00\x12:\n\rdeleted_queue\x18\n \x01(\x0b\x32!.streamkeep.v1.DeletedQueueRecordH\x00\x42\x07\n\x05value\"&\n\x12\x44\x65letedQueueRecord\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\"\x19\n\x08GroupKey\x12\r\n\x05group\x18\x01 \x01(\t\"-\n\tMemberKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x11\n\tmember_id\x18\x02 \x01(\t\"?\n\tOffsetKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\r\"\xac\x02\n\x0bGroupRecord\x12\x15\n\rprotocol_type\x18\x01 \x01(\t\x12\x13\n\x0bgroup_epoch\x18\x02 \x01(\x05\x12\x18\n\x10\x61ssignment_epoch\x18\x03 \x01(\x05\x12\x10\n\x08\x61ssignor\x18\x04 \x01(\t\x12\x16\n\x0e\x65mpty_since_ms\x18\x05 \x01(\x03\x12,\n\ndepartures\x18\x06 \x03(\x0b\x32\x18.streamkeep.v1.Departure\x12\x32\n\x07\x63lassic\x18\x07 \x01(\x0b\x32!.streamkeep.v1.ClassicGroupRecord\x12\x1d\n\x15uncommitted_topic_ids\x18\x08 \x03(\x0c\x12,\n\nlog_starts\x18\t \x03(\x0b\x32\x18.streamkeep.v1.LogStarts\"\x85\x01\n\tLogStarts\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x36\n\x07offsets\x18\x02 \x03(\x0b\x32%.streamkeep.v1.LogStarts.OffsetsEntry\x1a.\n\x0cOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\xb0\x01\n\x12GroupConfigsRecord\x12=\n\x06values\x18\x01 \x03(\x0b\x32-.streamkeep.v1.GroupConfigsRecord.ValuesEntry\x12,\n\x07setters\x18\x02 \x03(\x0b\x32\x1b.streamkeep.v1.ConfigSetter\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x86\x01\n\x12\x43lassicGroupRecord\x12/\n\x05state\x18\x01 \x01(\x0e\x32 .streamkeep.v1.ClassicGroupState\x12\x15\n\rprotocol_name\x18\x02 \x01(\t\x12\x0e\n\x06leader\x18\x03 \x01(\t\x12\x18\n\x10rebalance_reason\x18\x04 \x01(\t\"\xf2\x01\n\x13\x43lassicMemberRecord\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\x0c\n\x04host\x18\x04 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x05 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\x06 \x01(\x05\x12\x11\n\tjoined_ms\x18\x07 \x01(\x03\x12\x31\n\tprotocols\x18\x08 \x03(\x0b\x32\x1e.streamkeep.v1.ClassicProtocol\x12\x12\n\nassignment\x18\t \x01(\x0c\"1\n\x0f\x43lassicProtocol\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08metadata\x18\x02 \x01(\x0c\"\xcb\x02\n\x14\x43onsumerMemberRecord\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x0c\n\x04rack\x18\x03 \x01(\t\x12\x31\n\x0csubscription\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Subscription\x12\x1a\n\x12session_timeout_ms\x18\x05 \x01(\x05\x12\x19\n\x11max_processing_ms\x18\x06 \x01(\x05\x12\x11\n\tjoined_ms\x18\x07 \x01(\x03\x12\x11\n\tprincipal\x18\x08 \x01(\t\x12\x0c\n\x04host\x18\t \x01(\t\x12\x10\n\x08has_left\x18\n \x01(\x08\x12\x33\n\x0bunconfirmed\x18\x0b \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\x12\x18\n\x10principal_groups\x18\x0c \x03(\t\"\x8b\x01\n\x16MemberAssignmentRecord\x12\x14\n\x0cmember_epoch\x18\x01 \x01(\x05\x12+\n\x04held\x18\x02 \x03(\x0b\x32\x1d.streamkeep.v1.HeldPartitions\x12.\n\x06target\x18\x03 \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\"L\n\x0eHeldPartitions\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\r\x12\x14\n\x0csince_epochs\x18\x03 \x03(\x05\"\x8c\x01\n\x0cOffsetRecord\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x10\n\x08metadata\x18\x03 \x01(\t\x12\x16\n\x0e\x63ommit_time_ms\x18\x04 \x01(\x03\x12\x15\n\rmirror_period\x18\x05 \x01(\x04\x12\x15\n\ris_epoch_zero\x18\n \x01(\x08\"6\n\x10GroupProducerKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\"\xfd\x01\n\x13GroupProducerRecord\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x11\n\tmember_id\x18\x04 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x05 \x01(\x05\x12,\n\x07pending\x18\x06 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12\x12\n\nupdated_ms\x18\x07 \x01(\x03\x12\x31\n\x0cpending_jobs\x18\x08 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRanges\"+\n\x0cQueueSlotKey\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0c\n\x04slot\x18\x02 \x01(\r\"/\n\tQueueSlot\x12\x12\n\ngeneration\x18\x01 \x01(\x04\x12\x0e\n\x06\x63hange\x18\x02 \x01(\x0c*}\n\x11\x43lassicGroupState\x12\x11\n\rCLASSIC_EMPTY\x10\x00\x12\x1f\n\x1b\x43LASSIC_PREPARING_REBALANCE\x10\x01\x12 \n\x1c\x43LASSIC_COMPLETING_REBALANCE\x10\x02\x12\x12\n\x0e\x43LASSIC_STABLE\x10\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,48 +37,50 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LOGSTARTS_OFFSETSENTRY']._serialized_options = b'8\001'
   _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._loaded_options = None
   _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._serialized_options = b'8\001'
-  _globals['_CLASSICGROUPSTATE']._serialized_start=3329
-  _globals['_CLASSICGROUPSTATE']._serialized_end=3454
+  _globals['_CLASSICGROUPSTATE']._serialized_start=3479
+  _globals['_CLASSICGROUPSTATE']._serialized_end=3604
   _globals['_GROUPRECORDKEY']._serialized_start=127
-  _globals['_GROUPRECORDKEY']._serialized_end=518
-  _globals['_GROUPRECORDVALUE']._serialized_start=521
-  _globals['_GROUPRECORDVALUE']._serialized_end=1034
-  _globals['_GROUPKEY']._serialized_start=1036
-  _globals['_GROUPKEY']._serialized_end=1061
-  _globals['_MEMBERKEY']._serialized_start=1063
-  _globals['_MEMBERKEY']._serialized_end=1108
-  _globals['_OFFSETKEY']._serialized_start=1110
-  _globals['_OFFSETKEY']._serialized_end=1173
-  _globals['_GROUPRECORD']._serialized_start=1176
-  _globals['_GROUPRECORD']._serialized_end=1476
-  _globals['_LOGSTARTS']._serialized_start=1479
-  _globals['_LOGSTARTS']._serialized_end=1612
-  _globals['_LOGSTARTS_OFFSETSENTRY']._serialized_start=1566
-  _globals['_LOGSTARTS_OFFSETSENTRY']._serialized_end=1612
-  _globals['_GROUPCONFIGSRECORD']._serialized_start=1615
-  _globals['_GROUPCONFIGSRECORD']._serialized_end=1791
-  _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._serialized_start=1746
-  _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._serialized_end=1791
-  _globals['_CLASSICGROUPRECORD']._serialized_start=1794
-  _globals['_CLASSICGROUPRECORD']._serialized_end=1928
-  _globals['_CLASSICMEMBERRECORD']._serialized_start=1931
-  _globals['_CLASSICMEMBERRECORD']._serialized_end=2173
-  _globals['_CLASSICPROTOCOL']._serialized_start=2175
-  _globals['_CLASSICPROTOCOL']._serialized_end=2224
-  _globals['_CONSUMERMEMBERRECORD']._serialized_start=2227
-  _globals['_CONSUMERMEMBERRECORD']._serialized_end=2558
-  _globals['_MEMBERASSIGNMENTRECORD']._serialized_start=2561
-  _globals['_MEMBERASSIGNMENTRECORD']._serialized_end=2700
-  _globals['_HELDPARTITIONS']._serialized_start=2702
-  _globals['_HELDPARTITIONS']._serialized_end=2778
-  _globals['_OFFSETRECORD']._serialized_start=2781
-  _globals['_OFFSETRECORD']._serialized_end=2921
-  _globals['_GROUPPRODUCERKEY']._serialized_start=2923
-  _globals['_GROUPPRODUCERKEY']._serialized_end=2977
-  _globals['_GROUPPRODUCERRECORD']._serialized_start=2980
-  _globals['_GROUPPRODUCERRECORD']._serialized_end=3233
-  _globals['_QUEUESLOTKEY']._serialized_start=3235
-  _globals['_QUEUESLOTKEY']._serialized_end=3278
-  _globals['_QUEUESLOT']._serialized_start=3280
-  _globals['_QUEUESLOT']._serialized_end=3327
+  _globals['_GROUPRECORDKEY']._serialized_end=568
+  _globals['_GROUPRECORDVALUE']._serialized_start=571
+  _globals['_GROUPRECORDVALUE']._serialized_end=1144
+  _globals['_DELETEDQUEUERECORD']._serialized_start=1146
+  _globals['_DELETEDQUEUERECORD']._serialized_end=1184
+  _globals['_GROUPKEY']._serialized_start=1186
+  _globals['_GROUPKEY']._serialized_end=1211
+  _globals['_MEMBERKEY']._serialized_start=1213
+  _globals['_MEMBERKEY']._serialized_end=1258
+  _globals['_OFFSETKEY']._serialized_start=1260
+  _globals['_OFFSETKEY']._serialized_end=1323
+  _globals['_GROUPRECORD']._serialized_start=1326
+  _globals['_GROUPRECORD']._serialized_end=1626
+  _globals['_LOGSTARTS']._serialized_start=1629
+  _globals['_LOGSTARTS']._serialized_end=1762
+  _globals['_LOGSTARTS_OFFSETSENTRY']._serialized_start=1716
+  _globals['_LOGSTARTS_OFFSETSENTRY']._serialized_end=1762
+  _globals['_GROUPCONFIGSRECORD']._serialized_start=1765
+  _globals['_GROUPCONFIGSRECORD']._serialized_end=1941
+  _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._serialized_start=1896
+  _globals['_GROUPCONFIGSRECORD_VALUESENTRY']._serialized_end=1941
+  _globals['_CLASSICGROUPRECORD']._serialized_start=1944
+  _globals['_CLASSICGROUPRECORD']._serialized_end=2078
+  _globals['_CLASSICMEMBERRECORD']._serialized_start=2081
+  _globals['_CLASSICMEMBERRECORD']._serialized_end=2323
+  _globals['_CLASSICPROTOCOL']._serialized_start=2325
+  _globals['_CLASSICPROTOCOL']._serialized_end=2374
+  _globals['_CONSUMERMEMBERRECORD']._serialized_start=2377
+  _globals['_CONSUMERMEMBERRECORD']._serialized_end=2708
+  _globals['_MEMBERASSIGNMENTRECORD']._serialized_start=2711
+  _globals['_MEMBERASSIGNMENTRECORD']._serialized_end=2850
+  _globals['_HELDPARTITIONS']._serialized_start=2852
+  _globals['_HELDPARTITIONS']._serialized_end=2928
+  _globals['_OFFSETRECORD']._serialized_start=2931
+  _globals['_OFFSETRECORD']._serialized_end=3071
+  _globals['_GROUPPRODUCERKEY']._serialized_start=3073
+  _globals['_GROUPPRODUCERKEY']._serialized_end=3127
+  _globals['_GROUPPRODUCERRECORD']._serialized_start=3130
+  _globals['_GROUPPRODUCERRECORD']._serialized_end=3383
+  _globals['_QUEUESLOTKEY']._serialized_start=3385
+  _globals['_QUEUESLOTKEY']._serialized_end=3428
+  _globals['_QUEUESLOT']._serialized_start=3430
+  _globals['_QUEUESLOT']._serialized_end=3477
 # @@protoc_insertion_point(module_scope)

@@ -72,6 +72,7 @@ class GroupRecordKey(_message.Message):
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_SLOT_FIELD_NUMBER: _builtins.int
     CONFIGS_FIELD_NUMBER: _builtins.int
+    DELETED_QUEUE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupKey:
         """A group as a whole."""
@@ -104,6 +105,10 @@ class GroupRecordKey(_message.Message):
     def configs(self) -> Global___GroupKey:
         """The configs for a group name; from feature level 18 on."""
 
+    @_builtins.property
+    def deleted_queue(self) -> Global___GroupKey:
+        """A work queue that was deleted, and that no worker may create again; from feature level 30 on."""
+
     def __init__(
         self,
         *,
@@ -115,12 +120,13 @@ class GroupRecordKey(_message.Message):
         queue: Global___GroupKey | None = ...,
         queue_slot: Global___QueueSlotKey | None = ...,
         configs: Global___GroupKey | None = ...,
+        deleted_queue: Global___GroupKey | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "deleted_queue", b"deleted_queue", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "configs", b"configs", "deleted_queue", b"deleted_queue", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset", "producer", "queue", "queue_slot", "configs"]  # noqa: Y015
+    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset", "producer", "queue", "queue_slot", "configs", "deleted_queue"]  # noqa: Y015
     _WhichOneofArgType_key: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_key) -> _WhichOneofReturnType_key | None: ...
 
@@ -141,6 +147,7 @@ class GroupRecordValue(_message.Message):
     QUEUE_FIELD_NUMBER: _builtins.int
     QUEUE_SLOT_FIELD_NUMBER: _builtins.int
     CONFIGS_FIELD_NUMBER: _builtins.int
+    DELETED_QUEUE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupRecord:
         """With `group`."""
@@ -177,6 +184,10 @@ class GroupRecordValue(_message.Message):
     def configs(self) -> Global___GroupConfigsRecord:
         """With `configs`."""
 
+    @_builtins.property
+    def deleted_queue(self) -> Global___DeletedQueueRecord:
+        """With `deleted_queue`."""
+
     def __init__(
         self,
         *,
@@ -189,16 +200,39 @@ class GroupRecordValue(_message.Message):
         queue: _queues_pb2.QueueDefinition | None = ...,
         queue_slot: Global___QueueSlot | None = ...,
         configs: Global___GroupConfigsRecord | None = ...,
+        deleted_queue: Global___DeletedQueueRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "deleted_queue", b"deleted_queue", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "classic_member", b"classic_member", "configs", b"configs", "consumer_member", b"consumer_member", "deleted_queue", b"deleted_queue", "group", b"group", "offset", b"offset", "producer", b"producer", "queue", b"queue", "queue_slot", b"queue_slot", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset", "producer", "classic_member", "queue", "queue_slot", "configs"]  # noqa: Y015
+    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset", "producer", "classic_member", "queue", "queue_slot", "configs", "deleted_queue"]  # noqa: Y015
     _WhichOneofArgType_value: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_value) -> _WhichOneofReturnType_value | None: ...
 
 Global___GroupRecordValue: _TypeAlias = GroupRecordValue  # noqa: Y015
+
+@_typing.final
+class DeletedQueueRecord(_message.Message):
+    """It lasts until the queue is created again, or its topic is deleted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The id of the queue's topic, 16 bytes."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeletedQueueRecord: _TypeAlias = DeletedQueueRecord  # noqa: Y015
 
 @_typing.final
 class GroupKey(_message.Message):

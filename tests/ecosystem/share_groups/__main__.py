@@ -1,8 +1,8 @@
 """Java's and librdkafka's share consumers, beside Kafka and then while they, leaders and hosts are killed.
 
 In the cases of comparison.py, no more jobs may be repeated than on Kafka. Through `kills`, every record must
-be accepted or have a dead letter, and with `kills-without-letters` be accepted or given up with a report. None
-may come again after its acceptance was confirmed. The logs are kept in .bench/ecosystem/logs/.
+be accepted or have a dead letter, and with `kills-without-letters` be accepted or given up with a report.
+None may come again after its acceptance was confirmed. The logs are kept in .bench/ecosystem/logs/.
 """
 
 import argparse

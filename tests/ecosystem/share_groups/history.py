@@ -10,7 +10,9 @@ from dataclasses import dataclass
 
 DELIVERY_LIMIT = 5
 REJECTED, EXHAUSTED = "were rejected", "reached the delivery limit"
-_DROP = re.compile(rf"(?:dropped|set aside) records that ({REJECTED}|{EXHAUSTED}): (\S+)-(\d+) offsets ([\d,-]+)")
+_DROP = re.compile(
+    rf"(?:dropped|set aside) records that ({REJECTED}|{EXHAUSTED}): (\S+)-(\d+) offsets ([\d,-]+)"
+)
 
 
 @dataclass(slots=True)

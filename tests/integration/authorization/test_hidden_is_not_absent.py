@@ -72,7 +72,7 @@ async def test_hidden_dead_letters_are_an_error_and_absent_ones_are_none(world):
     for each in calls:
         with pytest.raises(UnknownTopicError, match=r"q\.dead is hidden"):
             await each("q")
-    await world.allow("ann", "read topic q.dead")
+    await world.allow("ann", "read topic q.dead", "write topic q.dead")
     assert await cluster.admin.redrive_queue("q") == 1
 
 

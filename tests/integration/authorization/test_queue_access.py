@@ -1,6 +1,7 @@
 """What the workers of a queue need, on a cluster whose brokers have no ACLs of their own."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -76,9 +77,27 @@ async def test_no_change_to_a_queue_is_allowed_without_a_right_on_its_topic(worl
 
 
 @simulated()
+async def test_a_reader_cannot_pause_or_limit_a_queue_or_decide_on_its_dead_letters(world):
+    await world.allow("analyst", "read group *", "read topic *")
+    await world.fill("orders")
+    async with worker(world, "admin") as queue:
+        await (await queue.take()).reject()
+    admin = Admin(world.client_of("analyst"))
+    for change in (
+        *(admin.pause_queue, admin.resume_queue, admin.redrive_queue, admin.discard_dead_letters),
+        partial(admin.set_queue_rate, rate="1/d"),
+        partial(admin.create_queue, topic="orders", rate="1/d"),
+        partial(admin.redefine_queue, order="key"),
+    ):
+        with pytest.raises(AuthorizationFailedError, match="write on its dead-letter topic"):
+            await change("q")
+    await admin.create_queue("q", "orders")
+
+
+@simulated()
 async def test_operators_and_workers_make_every_change_to_a_queue(world):
     await world.admin.add_acls(role_acls("operator", "User:ops", {}, prefix=False, host="*"))
-    await world.allow("ann", *RULES)
+    await world.allow("ann", *RULES, "write topic q.dead")
     await world.fill("orders")
     for user in ("ops", "ann"):
         admin = Admin(world.client_of(user))
@@ -96,7 +115,7 @@ async def test_operators_and_workers_make_every_change_to_a_queue(world):
 
 @simulated()
 async def test_redefining_a_queue_needs_a_right_on_its_new_dead_letter_topic(world):
-    await world.allow("ann", *RULES)
+    await world.allow("ann", *RULES, "write topic q.dead")
     admin = Admin(world.client_of("ann"))
     await admin.create_queue("q", "orders")
     await admin.redefine_queue("q", order="key")

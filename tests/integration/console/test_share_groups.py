@@ -82,8 +82,8 @@ def test_a_share_group_is_shown_with_its_queues_and_can_be_reset_and_deleted(clu
     assert [(it["acknowledged"], it["discarded"]) for it in group["queues"]] == [(8, 1)] * 2
     queue = data(cluster, "queue", "describe", "senders.share.mails")
     assert (queue["share_group"], queue["partitions"][0]["lag"]) == ("senders", 1)
-    for verb in ("dead", "redrive"):
-        assert "has no dead letters" in streamctl(cluster, "queue", verb, "senders.share.mails").output
+    assert "no list of dead letters" in streamctl(cluster, "queue", "dead", "senders.share.mails").output
+    assert data(cluster, "queue", "redrive", "senders.share.mails")["dead_letters"] == 0
     data(cluster, "queue", "pause", "senders.share.texts")
     assert "the queue is paused" in str(data(cluster, "group", "explain", "senders")["causes"])
 

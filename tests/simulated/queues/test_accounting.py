@@ -242,14 +242,12 @@ def test_queues_that_share_a_dead_letter_topic_count_and_redrive_only_their_own_
     on_cluster(story)
 
 
-@pytest.mark.parametrize("creator", ["operator", "worker"])
-def test_a_queue_that_is_created_again_has_none_of_its_predecessors_letters(creator):
+def test_a_queue_that_is_created_again_has_none_of_its_predecessors_letters():
     async def story(world):
         await world.send(numbered(2))
         await reject_all(world, 2)
         await world.admin.delete_queue("q")
-        if creator == "operator":
-            await world.admin.create_queue("q", "t")
+        await world.admin.create_queue("q", "t")
         await reject_all(world, 1)
         assert await world.admin.redrive_queue("q") == 1
 

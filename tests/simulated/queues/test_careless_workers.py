@@ -236,3 +236,46 @@ def test_a_stopping_worker_does_not_wait_for_work_that_has_overrun():
         assert queue.metrics().retried == 1
 
     on_cluster(story)
+
+
+@pytest.mark.parametrize("kind", ["future", "deaf coroutine"])
+@pytest.mark.parametrize("max_failures", [1, 2])
+def test_work_that_has_overrun_keeps_its_key_until_it_ends(kind, max_failures):
+    async def story(world):
+        started, slow = [], concurrent.futures.Future()
+        slow.set_running_or_notify_cancel()
+
+        async def handle(job):
+            started.append(job.value)
+            if len(started) > 1:
+                return None
+            while kind != "future" and not slow.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(1)
+            return slow
+
+        await world.send([b"slow", b"next"], keys=[b"k", b"k"])
+        options = {"order": "key", "max_processing_ms": 1_000, "max_failures": max_failures}
+        async with world.working(handle, concurrency=2, **options):
+            await asyncio.sleep(30)
+            assert started == [b"slow"]
+            slow.set_result(None)
+            assert (await world.drained()).dead == (max_failures == 1)
+        assert started == [b"slow"] * max_failures + [b"next"]
+
+    on_cluster(story)
+
+
+def test_ordered_work_that_never_ends_costs_its_job_a_failure_when_the_worker_gives_up():
+    async def story(world):
+        async def handle(_job):
+            (endless := concurrent.futures.Future()).set_running_or_notify_cancel()
+            return endless
+
+        await world.send([b"job"], keys=[b"k"])
+        async with world.consumer(order="key", max_processing_ms=1_000, max_failures=1) as queue:
+            with pytest.raises(RuntimeError, match="cannot work"):
+                await queue.run(handle)
+        assert (await world.drained()).dead == 1
+
+    on_cluster(story)

@@ -1,11 +1,12 @@
-"""A dead-letter topic whose `retain_for` names its queues."""
+"""Dead-letter topics that have a retention."""
 
 import asyncio
 
 import pytest
 
+from streamctl.cluster import Cluster
 from streamctl.reports.retention.readers import Policy
-from streamctl.reports.retention.survey import _of_queue
+from streamctl.reports.retention.survey import _of_queue, retention_notices
 from tests.simulated.queues.world import numbered, on_cluster
 
 
@@ -42,3 +43,21 @@ def test_letters_are_kept_until_they_are_finished_also_beside_a_queue_that_has_n
         assert list((await admin.list_group_offsets(["q"]))["q"]) == [("t", 0)]
 
     on_cluster(story, broker_settings={"retention_check_ms": "1000"})
+
+
+def test_health_warns_before_a_default_of_the_cluster_deletes_letters():
+    async def story(world):
+        await world.admin.alter_topic_defaults(set={"retention_ms": "100s"})
+        await world.admin.create_topic("failed", partitions=1)
+        await world.send(numbered(1))
+        async with world.consumer(dead_letters="failed") as queue:
+            await (await queue.take()).reject()
+        await asyncio.sleep(60)
+        cluster, topic = (
+            Cluster(world.client, world.admin, pytest.fail),
+            await world.admin.describe_topic("failed"),
+        )
+        (found,) = await retention_notices(cluster, [topic], timeout_s=30)
+        assert "topic alter failed --set retain_for=q" in str(found)
+
+    on_cluster(story)

@@ -198,9 +198,10 @@ def test_without_a_topic_an_exhausted_record_is_kept_until_somebody_decides(reme
 def test_a_kept_record_shows_as_a_stall_until_it_expires_with_its_deletion(caplog):
     async def story(group):
         await exhaust(group, group.session())
-        await asyncio.sleep(60)
-        stalled = 'group_stalled_seconds{group="g",topic="t"}'
-        assert group.world.metric(stalled, 1) > 30
+        for _ in range(12):
+            group.world.metrics[1].render()
+            await asyncio.sleep(5)
+        assert group.world.metric('group_stalled_seconds{group="g",topic="t"}') > 30
         await group.admin.delete_records({("t", 0): 1})
         await asyncio.sleep(20)
         assert await state(group) == (0, 0, 0, "")

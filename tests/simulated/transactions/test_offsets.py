@@ -325,14 +325,17 @@ def topics_missing():
     return patch.object(group_offsets, "_check_offset", lambda _image, *rest: check(ClusterImage(), *rest))
 
 
-@pytest.mark.parametrize("ends", ["abort", "close", "dropped"])
-def test_replacing_the_producer_after_an_abort_loses_no_input(ends):
+@pytest.mark.parametrize(
+    ("ends", "keeps_id"),
+    [("abort", True), ("close", True), ("dropped", True), ("abort", False), ("close", False)],
+)
+def test_replacing_the_producer_after_an_abort_loses_no_input(ends, keeps_id):
     async def story(stage):
         values = await stage.fill(5)
         consumer = await stage.member(idle_timeout_ms=500)
         turn = 0
         async for record in consumer:
-            producer, turn = await stage.producer(), turn + 1
+            producer, turn = await stage.producer("tx" if keeps_id else f"id-{turn}"), turn + 1
             transaction = await producer.begin_transaction()
             await transaction.send("out", record.value)
             if turn not in (1, 4):
@@ -344,24 +347,6 @@ def test_replacing_the_producer_after_an_abort_loses_no_input(ends):
         assert await stage.read() == values
 
     play(story)
-
-
-@pytest.mark.parametrize(("aborts", "warnings"), [(True, 1), (False, 0)])
-def test_an_abort_under_another_transactional_id_causes_one_warning(aborts, warnings, caplog):
-    async def story(stage):
-        await stage.fill(2)
-        consumer = await stage.member()
-        for number in range(4):
-            await anext(consumer)
-            transaction = await (await stage.producer(f"id-{number}")).begin_transaction()
-            if aborts and number % 2 == 0:
-                await transaction.abort()
-            else:
-                transaction.commit_offsets(consumer)
-                await transaction.commit()
-
-    play(story)
-    assert caplog.text.count("transaction(consumer)") == warnings
 
 
 @pytest.mark.parametrize(("abandons", "warnings"), [(True, 1), (False, 0)])

@@ -23,7 +23,13 @@ from streamkeep_broker.groups.queues.redefinition import (
     check_can_drop_order,
 )
 from streamkeep_broker.groups.queues.state import Cursor, QueueState
-from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
+from streamkeep_broker.groups.records import (
+    Change,
+    deleted_queue_change,
+    group_change,
+    queue_change,
+    queue_slot_change,
+)
 from streamkeep_broker.groups.shares.membership import refuse_offsets
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
@@ -37,6 +43,7 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import TopicImage
+from streamkeep_common.image.features import DELETED_QUEUES_FEATURE_LEVEL
 from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_common.queue_pace import check_rate
 from streamkeep_common.queues import (
@@ -49,6 +56,7 @@ from streamkeep_common.queues import (
     unpack_ranges,
 )
 from streamkeep_common.share_groups import share_queue_name
+from streamkeep_common.topics import SCHEDULES_SUFFIX
 from streamkeep_proto.v1.group_records_pb2 import GroupRecord
 from streamkeep_proto.v1.groups_pb2 import JoinGroup
 from streamkeep_proto.v1.queues_pb2 import (
@@ -178,12 +186,35 @@ class Queues:
             raise InvalidGroupRequestError("a member of a queue cannot have an instance id or a subscription")
         if request.queue.definition.share_group:  # Only its group knows where such a queue starts.
             self.find(request.group)
-        elif (request.queue.must_exist or request.member_epoch) and request.group not in self._hosted:
+        elif request.group not in self._hosted and self._was_deleted(request):
             raise UnknownGroupError(
-                f"queue {request.group} was deleted while this worker was away",
-                advice="A worker that is started again creates a new queue, which repeats the topic's jobs.",
+                f"queue {request.group} was deleted, and a new one would run its finished jobs again",
+                advice=f"To have it back, run `streamctl queue create {request.group} --topic "
+                f"{request.queue.definition.topic}` with the worker's options, and choose its --start.",
             )
         self.create(request.group, request.queue)
+
+    def _was_deleted(self, request: JoinGroup) -> bool:
+        is_remembered = self._store.groups.deleted_queues.get(request.group) == request.queue.topic_id
+        return is_remembered or request.queue.must_exist or bool(request.member_epoch)
+
+    def deletion_mark(self, name: str) -> list[Change]:
+        """Return what keeps workers, which a supervisor may start, from creating a deleted queue again.
+
+        Timers may be repeated, and a share group decides itself where its queues start.
+        """
+        queue, level = self._hosted.get(name), self._environment.topics.image.feature_level
+        if queue is None or queue.topic is None or level < DELETED_QUEUES_FEATURE_LEVEL:
+            return []
+        is_exempt = queue.definition.share_group or name.endswith(SCHEDULES_SUFFIX)
+        return [] if is_exempt else [deleted_queue_change(name, queue.topic.topic_id)]
+
+    def forget_deletions(self) -> None:
+        """Forget the deleted queues whose topics are gone too."""
+        image, deleted = self._environment.topics.image, self._store.groups.deleted_queues
+        self._store.write(
+            [deleted_queue_change(it, None) for it in deleted if is_deleted(image, deleted[it])]
+        )
 
     def create(self, name: str, expected: JoinQueue, start_offsets: Sequence[int] = ()) -> None:
         """Create the queue that `expected` defines, unless it already exists.
@@ -199,7 +230,8 @@ class Queues:
                 f"of its {len(topic.partitions)} partitions, and none that is negative"
             )
         self._check_earlier_letters(expected)
-        self._store.write(_creation(name, expected, start_offsets))
+        forgetting = [deleted_queue_change(name, None)] if name in self._store.groups.deleted_queues else []
+        self._store.write([*_creation(name, expected, start_offsets), *forgetting])
 
     def _check_earlier_letters(self, expected: JoinQueue) -> None:
         if expected.earlier_letters.offset < 0:

@@ -10,7 +10,7 @@ from streamkeep_broker.services.access.shares import check_group, hosted_group, 
 from streamkeep_common import methods
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import Proceed, Rule, Rules, require
-from streamkeep_common.authorization.terms import ALTER, DELETE, DESCRIBE, GROUP, READ, TOPIC
+from streamkeep_common.authorization.terms import ALTER, DELETE, DESCRIBE, GROUP, READ, TOPIC, WRITE
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_common.queues import topics_of
 from streamkeep_common.share_groups import owning_group, possible_owners
@@ -19,6 +19,7 @@ from streamkeep_proto.v1.queues_pb2 import (
     AlterQueueResponse,
     DescribeQueueRequest,
     DescribeQueueResponse,
+    QueueDefinition,
 )
 
 
@@ -63,11 +64,27 @@ def _check_alter(host: GroupHost, caller: Caller, request: AlterQueueRequest) ->
     if refusal or existing is None:  # No queue can appear here before the handler runs.
         return refusal
     topic = existing.topic
-    refusal = _check_right(caller, TOPIC, topic)
-    if refusal is None or caller.sees_topic(topic):
+    if (refusal := _check_right(caller, TOPIC, topic)) is None:
+        return _check_steering(caller, request, existing)
+    if caller.sees_topic(topic):
         return refusal
     return AuthorizationFailedError(
         f"{caller.principal} has no read access to the topic of queue {request.queue!r}"
+    )
+
+
+def _check_steering(caller: Caller, request: AlterQueueRequest, queue: QueueDefinition) -> Refusal:
+    """Leave a mere reader only what it may do with any group, which is to set its position."""
+    if request.WhichOneof("change") in ("create", "restore", "rewind") and not request.create.HasField(
+        "rate"
+    ):
+        return None
+    rights = [(DELETE, GROUP, owning_group(request.queue, queue)), (ALTER, TOPIC, queue.topic)]
+    if any(caller.may(*each) for each in (*rights, (WRITE, TOPIC, queue.dead_letters)) if each[2]):
+        return None
+    return caller.refuse(
+        f"changing queue {request.queue!r} needs delete on its group, alter on its topic, or write on its "
+        "dead-letter topic"
     )
 
 

@@ -145,14 +145,14 @@ def _kind(group: GroupListing) -> str:
 
 
 def _of_queue(info: QueueInfo, kind: str, policies: Mapping[str, Policy]) -> Iterator[Reader]:
-    """Yield the queue as a reader of its topic, and of a dead-letter topic that waits for it."""
+    """Yield the queue as a reader of its topic, and of its dead-letter topic."""
     name = info.definition.share_group or info.queue
     if info.partitions and (policy := policies.get(info.definition.topic)):
         offsets = {each.partition: each.start_offset for each in info.partitions}
         count = None if info.is_incomplete else sum(each.lag for each in info.partitions)
         yield Reader(name, kind, policy, offsets, count, info.expired)
     letters = policies.get(info.definition.dead_letters)
-    if letters and (name in letters.named or letters.unset) and info.HasField("letters_start_offset"):
+    if letters and info.HasField("letters_start_offset"):
         yield Reader(name, kind, letters, {0: info.letters_start_offset}, has_dead_letters=True)
 
 

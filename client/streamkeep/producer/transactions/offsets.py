@@ -21,11 +21,6 @@ if TYPE_CHECKING:
     from streamkeep.groups.membership import GroupMember
     from streamkeep_proto.v1.queues_pb2 import OffsetRanges
 
-_UNRELATED_ABORT = (
-    "another producer of this process aborted a transaction after this consumer had returned records that "
-    "are now being committed. If they were its input, their results are lost. Pass the consumer to "
-    "transaction(consumer), so that every abort rewinds it"
-)
 _UNRELATED_OPEN = (
     "another producer of this process began a transaction after this consumer had returned records that are "
     "now being committed, and has not ended it. If they were its input and it never commits, their results "
@@ -109,12 +104,12 @@ class NamedConsumers:
         """Look for earlier transactions that may have had the records of a consumer without naming it."""
         unfinished = UNFINISHED.of(self._id)
         if not uncommitted.is_stranded:  # Records whose transaction never began may be tried again.
-            uncommitted.missed_abort(unfinished.aborted if is_late else max(unfinished))
-        if is_late and uncommitted.missed is None:
-            if uncommitted.were_read_before(UNFINISHED.last_abort):
-                consumer.warn_once(_UNRELATED_ABORT)
-            elif uncommitted.were_read_before(UNFINISHED.last_open(besides=self._id)):
-                consumer.warn_once(_UNRELATED_OPEN)
+            # A program that names its consumer late may have given them to a producer with any id.
+            aborted = max(unfinished.aborted, UNFINISHED.last_abort)
+            uncommitted.missed_abort(aborted if is_late else max(unfinished))
+        left_open = UNFINISHED.last_open(besides=self._id)
+        if is_late and uncommitted.missed is None and uncommitted.were_read_before(left_open):
+            consumer.warn_once(_UNRELATED_OPEN)
 
     def committed(self) -> None:
         UNFINISHED.committed(self._id)
