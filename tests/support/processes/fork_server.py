@@ -133,9 +133,10 @@ def _run(entry, words, cwd, environment):
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(environment)
-    if "PYTHONPATH" in environment:
-        os.execv(sys.executable, [sys.executable, "-P", "-m", entry, *words])
     module, _, function = entry.partition(":")
+    if "PYTHONPATH" in environment:
+        program = ["-c", f"import {module}; {module}.{function}()"] if function else ["-m", module]
+        os.execv(sys.executable, [sys.executable, "-P", *program, *words])
     sys.argv = [module, *words]
     if function:
         getattr(import_module(module), function)()

@@ -44,7 +44,7 @@ class Drill:
         self.operator = Operator(self.shop, manual, self.rng, self.log, setups.SELECTIONS[self.setup.link])
         self._viewer = Viewer(self.shop, self.log)
         self._refunds = Refunds(self.shop)
-        self._reports = Reports(self.shop)
+        self.reports = Reports(self.shop)
 
     def run(self):
         try:
@@ -156,10 +156,10 @@ class Drill:
         for site in (shop.live, shop.standby, shop.spare):
             operator.ask("context", "add", site.name, site.bootstrap, *files)
         if self.walk.steps[0].procedure == FIRST:
-            shop.live.variables = unpack_release(shop.home)
+            shop.programs.release = unpack_release(shop.home)
         self.found_cluster(shop.live)
         self.found_another_cluster(shop.standby)
-        if operator.help("cluster", "defaults") and not shop.live.variables:
+        if operator.help("cluster", "defaults"):
             operator.run("cluster", "defaults", "--set", DEFAULT)
         with shop.live.connect() as admin:
             for name, settings in TOPICS.items():
@@ -212,7 +212,7 @@ class Drill:
         self._apply_retention()
         self.has_hold = False
         self.require(self._refunds.look())
-        self.require(self._reports.look())
+        self.require(self.reports.look())
         self.ledger.close_case()
         self.ledger.facts = shop.configuration() | self.ledger.facts
         self._check_the_standby()

@@ -169,10 +169,11 @@ class Operator:
 
     def help(self, noun, verb):
         """Return a command's help, which is empty if the checkout lacks the command."""
-        if (noun, verb) not in _HELP:
-            program = self.shop.programs.start("help", STREAMCTL, [noun, verb, "--help"])
-            _HELP[noun, verb] = program.out if program.wait(PATIENCE_S) == 0 else ""
-        return _HELP[noun, verb]
+        name = f"{noun}-{verb}-help"
+        if (key := (name, self.shop.programs.is_released(name))) not in _HELP:
+            program = self.shop.programs.start(name, STREAMCTL, [noun, verb, "--help"])
+            _HELP[key] = program.out if program.wait(PATIENCE_S) == 0 else ""
+        return _HELP[key]
 
     def _confirmed(self, words):
         words = [str(each) for each in words]

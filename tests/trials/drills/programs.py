@@ -4,7 +4,7 @@ import os
 import signal
 import time
 
-from tests.support.processes.fork_server import ForkServer
+from tests.support.processes.fork_server import ROOT, ForkServer
 from tests.trials.drills.preloaded import MODULES
 
 STREAMCTL = "streamctl.entry:main"
@@ -38,15 +38,24 @@ class Programs:
     def __init__(self, home):
         self._home = home
         self._started = []
+        self.release = {}
+        """The variables that select the last release, as long as a program has not been upgraded."""
+        self.upgraded = ()
+        """How the names of the upgraded programs begin."""
         (home / "logs").mkdir()
 
+    def is_released(self, name):
+        return bool(self.release) and not name.startswith(self.upgraded)
+
     def start(self, name, entry, words, variables=None):
-        """`entry` is a module or module:function. A PYTHONPATH in `variables` selects another release."""
+        """`entry` is a module or module:function."""
         home = str(self._home)
         foreign = ("STREAMKEEP_", "STREAMCTL_", "XDG_")
         environment = {key: value for key, value in os.environ.items() if not key.startswith(foreign)}
         environment.pop("PYTHONPATH", None)
         environment |= {"HOME": home, "NO_COLOR": "1", "COLUMNS": "10000", **(variables or {})}
+        if self.is_released(name):
+            environment["PYTHONPATH"] = os.pathsep.join([self.release["PYTHONPATH"], str(ROOT)])
         log = self._home / "logs" / f"{len(self._started):03}-{name}"
         self._started.append(Program(log, entry, [str(each) for each in words], home, environment))
         return self._started[-1]

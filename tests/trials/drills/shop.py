@@ -45,6 +45,8 @@ ACCESS = (
     "User:shop --operation create,write --topic counts --topic statements",
     "User:shop --operation all --group tally",
     "User:shop --operation all --prefix --topic tally. --transactional-id tally-",
+    "User:shop --role worker --prefix --topic celery. --group celery.",
+    "User:shop --operation read --group mailing",
     "User:viewer --operation read --topic orders --topic invoices --topic visits",
     "User:clerk --operation read --topic visits",
     "User:auditor --operation read --topic invoices --host 127.0.0.1",
@@ -57,6 +59,8 @@ APPLICATIONS = {
     "shipping": ("tests.trials.drills.workers:ship", [], ["--once"]),
     "billing": ("tests.trials.drills.workers:bill", [], ["--once"]),
     "archiving": ("tests.trials.drills.archive:archive", [], ["--once"]),
+    "mailer": ("tests.trials.drills.mailing:work", [], []),
+    "mailing": ("tests.trials.drills.mailing:call", [], []),
 }
 """Each one's entry and arguments, and those that make it exit when it has caught up."""
 SINK = """name = "rows"
@@ -87,8 +91,8 @@ class Shop:
         self._registry_address = reserve_address()
         self._registry_url = f"http://{self._registry_address}"
         self.till = Till(home, self.ledger, Registry(self._registry_url), rng)
-        self.applications = [each for each in APPLICATIONS if each != "archiving"]
-        """The share consumer is added when the cluster's feature level allows it."""
+        self.applications = ["tally", "sink", "shipping", "billing"]
+        """The share consumer is added when the feature level allows it. Celery runs only in an upgrade."""
         self.clients = {}
         """The applications that run until they are stopped, if any."""
         self._registry = None

@@ -26,6 +26,7 @@ BROKER = {
     "journal-bytes": "1MiB",
     "disk-stall-ms": "60s",
     "replica-lag-ms": "30s",
+    "group-grace-ms": "5s",
     "listeners.kafka.protocol": "kafka",
 }
 
@@ -55,8 +56,6 @@ class Site:
         self.folder = home / name
         self.bucket = self.folder / "bucket"
         self.brokers = broker_names(brokers)
-        self.variables = {}
-        """Selects the release that servers start with."""
         self.address = defaultdict(reserve_address)
         self.bootstrap = self.address["coordinator-1"]
         self._record_ports = defaultdict(reserve_port)
@@ -81,7 +80,7 @@ class Site:
             names = [each for each in servers if each.startswith(role)]
             for name in names:
                 self._running[name] = self._programs.start(
-                    f"{self.name}-{name}", f"streamkeep_{role}", self._words(name), self.variables
+                    f"{self.name}-{name}", f"streamkeep_{role}", self._words(name)
                 )
             for name in names:
                 self._running[name].wait_until_ready()

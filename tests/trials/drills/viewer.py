@@ -48,8 +48,8 @@ class Viewer:
             self._log(f"cursors of {topic}: {', '.join(answers)}")
 
     def _serve(self, cluster_id):
-        """The gateway runs through a procedure, unless the clients move to another cluster."""
-        cluster = (self._shop.live.bootstrap, cluster_id)
+        """The gateway runs through a procedure, unless the clients move to another cluster or release."""
+        cluster = (self._shop.live.bootstrap, cluster_id, self._shop.programs.is_released("gateway"))
         if cluster == self._cluster:
             return
         if self._gateway:

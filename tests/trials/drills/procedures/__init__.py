@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.trials.drills.manual import BACKUP, DISASTER, REBALANCING, RUNBOOK, TIERING, UPGRADING
-from tests.trials.drills.procedures import backups, buckets, directories, mirrors, servers
+from tests.trials.drills.procedures import backups, buckets, directories, mirrors, servers, upgrade
 
 
 class Procedure(NamedTuple):
@@ -60,7 +60,7 @@ PROCEDURES = {
         },
         REPEATABLE,
     ),
-    "upgrade": Procedure(servers.upgrade, {UPGRADING: ["Procedure"]}, USUAL),
+    "upgrade": Procedure(upgrade.upgrade, {UPGRADING: ["Procedure"]}, USUAL),
     "move-bucket": Procedure(buckets.move, {TIERING: ["Use an object store"]}, USUAL),
     "lost-bucket": Procedure(
         buckets.lose_the_bucket, {TIERING: ["Replace a lost bucket or object"]}, REPEATABLE

@@ -1,6 +1,6 @@
 """The procedures that change a cluster's servers while it runs. None of them may lose anything."""
 
-from tests.trials.drills.manual import REBALANCING, RUNBOOK, UPGRADING
+from tests.trials.drills.manual import REBALANCING, RUNBOOK
 from tests.trials.drills.sites import number_of
 
 OTHER_COORDINATORS = ("coordinator-2", "coordinator-3")
@@ -72,19 +72,3 @@ def rebalance(drill):
     drill.operator.perform(*words, meanwhile=lambda: days and days.pop()())
     replicas = drill.operator.count_replicas()
     drill.expect(max(replicas.values()) - min(replicas.values()) <= 1, f"the replicas are uneven: {replicas}")
-
-
-def upgrade(drill):
-    """From the last release in a walk's first step, and otherwise a rolling restart."""
-    site = drill.shop.live
-    drill.carry_on()
-    site.variables = {}
-    for server in site.servers:
-        site.stop(server)
-        site.start(server)
-        drill.operator.await_health()
-        drill.trade()
-    drill.operator.run(*drill.manual.command(UPGRADING, "cluster upgrade"))
-    with site.connect() as admin:
-        features = admin.describe_features()
-    drill.expect(features.level == features.supported_level, f"the feature level is still {features.level}")
