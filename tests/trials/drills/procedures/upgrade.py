@@ -46,9 +46,8 @@ def upgrade(drill):
         _back_up(drill)
     _await_tasks(drill, first_day)
     drill.require(drill.reports.look())  # Health fails for ticks that no worker enqueues.
-    for site in (shop.live, shop.standby):
-        answer = drill.operator.ask("cluster", "health", site=site)
-        drill.note([f"the {site.name} fails `cluster health`: {answer.json}"] if answer.code else [])
+    answer = drill.operator.ask("cluster", "health")
+    drill.note([f"`cluster health` fails: {answer.json}"] if answer.code else [])
     shop.stop_clients()
     drill.note(_repetitions(drill, first_day))
     _restore_beside(drill, backup, before)
