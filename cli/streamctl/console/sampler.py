@@ -289,7 +289,7 @@ async def _overdue(
     Records whose age cannot be looked up count as old.
     """
     running = [view for view in views if view.info.members and view.lag]
-    behind = {view.info.group: [each for each in view.partitions if each.lag] for view in running}
+    behind = {view.info.group: [each for each in view.partitions if _has_backlog(each)] for view in running}
     ends = {_name(each): (each.end or 0) - each.trailing_markers for own in behind.values() for each in own}
     since = AtTime((now_ms := cluster.client.clock.now_ms()) - BEHIND_MS)
     found = (await cluster.admin.list_offsets(dict.fromkeys(ends, since))).succeeded
@@ -307,6 +307,10 @@ async def _overdue(
         for view in running
         if await is_behind(view.info.group)
     }
+
+
+def _has_backlog(partition: PartitionLag) -> bool:
+    return bool(partition.lag) and not is_internal(partition.topic)
 
 
 def _name(lag: PartitionLag) -> TopicPartition:

@@ -20,6 +20,7 @@ from streamkeep.admin.share_groups import is_share_group
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
 from streamkeep_common.offset_gaps import count_outside
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
+from streamkeep_common.topics import is_internal
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -89,7 +90,8 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
         return {}
     infos, commits = await _describe(cluster, names)
     read = {name: (*assigned_to(infos[name]), *commits[name]) for name in infos if name in commits}
-    partitions = {each for own in read.values() for each in own}
+    # Connect's workers of 0.8.0 have left an offset in an internal topic, which never advances.
+    partitions = {each for own in read.values() for each in own if not is_internal(each.topic)}
     now_ms = cluster.client.clock.now_ms()
     bounds = await _bounds(cluster, partitions, since=AtTime(now_ms - BEHIND_MS))
     queue_names = [name for name in read if infos[name].protocol_type == QUEUE_PROTOCOL_TYPE]

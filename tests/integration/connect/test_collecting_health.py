@@ -14,6 +14,7 @@ from streamctl.reports.groups import describe_group
 from streamkeep import Admin, Client
 from streamkeep.connect import Batching, Sink
 from streamkeep.connect.control.log import open_control
+from streamkeep.connect.control.topics import CONTROL_TOPIC, STANDALONE_GROUP, ensure_connect_topics
 from streamkeep.connect.settings.definition import parse_definition
 from streamkeep.connect.workers.connection import Connection
 from streamkeep.connect.workers.standalone import Standalone
@@ -73,3 +74,22 @@ async def test_health_and_the_console_allow_for_the_time_that_a_sink_collects(
         assert (await _lags(later_view))[group].is_behind == is_behind
         overdue = await _overdue(later_view, [await describe_group(view, group)], {group: commits}, {})
         assert (group in overdue) == is_behind
+
+
+async def test_the_offset_that_workers_of_0_8_0_have_stored_makes_no_group_behind(cluster, define):
+    values = define(Collector, {"wait_s": 0}, topics=[await cluster.topic(partitions=1)])
+    async with Client(cluster.bootstrap) as client:
+        await ensure_connect_topics(client)
+        admin = Admin(client)
+        (await admin.alter_group_offsets(STANDALONE_GROUP, {(CONTROL_TOPIC, 0): 0})).values_or_raise()
+        later = mock.Mock(wraps=client, clock=mock.Mock(now_ms=lambda: client.clock.now_ms() + 5 * MINUTE_MS))
+        view = Cluster(later, admin, print)
+        async with running(cluster.bootstrap, values), asyncio.timeout(30):
+            while not ((group := await describe_group(view, STANDALONE_GROUP)).info.members and group.lag):
+                await asyncio.sleep(0.05)
+            commits = (await admin.list_group_offsets([STANDALONE_GROUP])).succeeded
+            found = (
+                (await _lags(view))[STANDALONE_GROUP].is_behind,
+                await _overdue(view, [group], commits, {}),
+            )
+            assert found == (False, {})
