@@ -14,7 +14,7 @@ from streamkeep.streams.runtime.earlier_results import LiveKeys
 from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_common.partitioning import KeyHashes
 from tests.integration.test_streams_deployments import cluster, pair, shop
-from tests.integration.test_streams_restarts_and_copies import everywhere
+from tests.integration.test_streams_restarts_and_copies import CAPTURED, everywhere
 from tests.integration.test_streams_wrong_results import by_group, by_key, by_rank, inherit, rows, send
 
 __all__ = ["cluster", "shop"]
@@ -140,9 +140,6 @@ def test_a_join_by_time_with_what_an_earlier_release_has_joined_is_refused(
         assert reading.read() == [("a", [2, 1])]
 
 
-CAPTURED = {"op": "r", "lsn": "0/1", "source": "shop/public.customers", "streamkeep.types": "id=integer"}
-
-
 @pytest.mark.parametrize("is_marked", [False, True])
 def test_only_unmarked_results_of_an_unknown_writer_need_consent(cluster, shop, monkeypatch, is_marked):
     def reader(reading, name):
@@ -156,6 +153,7 @@ def test_only_unmarked_results_of_an_unknown_writer_need_consent(cluster, shop, 
         assert reading.read() == [("a", [2, 1])]
         return "may be a join" in reading.accepted
 
+    monkeypatch.setattr("streamkeep.streams.runtime.postgres_topics._STALLED_COPY_S", 0.1)
     send(shop, "customers", CAPTURED, a=1)
     with monkeypatch.context() as patch:
         if not is_marked:

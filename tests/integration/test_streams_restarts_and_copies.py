@@ -16,6 +16,8 @@ from tests.unit.streams.test_unfinished_copies import TABLE, stored
 
 __all__ = ["cluster", "shop"]
 
+CAPTURED = {"op": "r", "lsn": "0/1", "source": "shop/public.customers", "streamkeep.types": "id=integer"}
+
 
 def stamped(shop, factor=1):
     started = time.time_ns()
@@ -93,33 +95,40 @@ def test_a_global_table_that_was_empty_when_it_was_copied_can_be_copied_again(sh
     assert shop.read() == [("a", [3, 1])]
 
 
-@pytest.mark.parametrize(
-    ("is_everywhere", "copying", "ends_at"),
-    [(False, "0/1", 2), (True, "0/1", 2), (True, "0/1", 1), (False, "0/2", 2)],
-)
-def test_a_join_that_has_run_before_waits_for_a_first_copy_but_no_later_one(
-    shop, monkeypatch, is_everywhere, copying, ends_at
-):
-    topic, copied, asked = shop.topic("customers"), {"op": "r", "copy": "0/1"}, []
+def left_join(shop, is_everywhere):
+    table = shop.app.table(shop.topic("customers"), key=str, value=int, everywhere=is_everywhere)
+    shop.orders().left_join(table, pair, latest=True).to(shop.out)
 
-    def version(shop):
-        table = shop.app.table(topic, key=str, value=int, everywhere=is_everywhere)
-        shop.orders().left_join(table, pair, latest=True).to(shop.out)
+
+@pytest.mark.parametrize("is_everywhere", [False, True])
+@pytest.mark.parametrize("ends_at", [2, 4], ids=["just ended", "under way"])
+def test_a_join_waits_for_a_first_copy_that_began_after_its_start(shop, monkeypatch, is_everywhere, ends_at):
+    topic, asked = shop.topic("customers"), []
 
     async def entries(client):
-        """The copy ends when the connector's offsets are read for the time number `ends_at`."""
+        """The copy begins after the first look at the connector's offsets, and ends at look `ends_at`."""
         asked.append(client)
         if len(asked) == ends_at:
-            await asyncio.to_thread(send, shop, "customers", copied, a=1)
+            await asyncio.to_thread(send, shop, "customers", {"op": "r"}, a=1)
         captured = Captured(TABLE, ("b",) if len(asked) < ends_at else None)
-        return stored(captured, origin=(await origin_ids(client, [topic]))[topic], copy=copying)
+        return {} if len(asked) == 1 else stored(captured, origin=(await origin_ids(client, [topic]))[topic])
 
-    shop.run(version)
-    send(shop, "customers", copied, b=1, c=1, d=1)
     shop.send("orders", a=2)
     monkeypatch.setattr(postgres_topics, "_entries", entries)
+    shop.run(partial(left_join, is_everywhere=is_everywhere))
+    assert shop.read() == [("a", [2, 1])]
+
+
+@pytest.mark.parametrize("is_everywhere", [False, True])
+def test_a_copy_without_a_connector_needs_consent_once(shop, monkeypatch, is_everywhere):
+    monkeypatch.setattr(postgres_topics, "_STALLED_COPY_S", 0.1)
+    send(shop, "customers", CAPTURED, a=1)
+    shop.send("orders", a=2)
+    shop.run(version := partial(left_join, is_everywhere=is_everywhere))
+    assert "deleted or reset" in shop.accepted
+    shop.send("orders", b=3)
     shop.run(version)
-    assert shop.read() == [("a", [2, 1 if copying == "0/1" else None])]
+    assert (shop.accepted, shop.read()) == ("", [("a", [2, 1]), ("b", [3, None])])
 
 
 def test_a_global_table_whose_first_copy_is_compacted_away_stops_nothing(shop):

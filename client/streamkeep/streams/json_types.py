@@ -4,10 +4,13 @@ NumPy's scalars.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
+from math import isfinite
 from operator import is_
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, get_args, get_origin
@@ -25,6 +28,8 @@ JSON_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.Msg
 
 _SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
 _WIDE_BYTES = 8
+_NON_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""How an infinity or NaN begins in MessagePack."""
 _CONTAINERS = (Counter, OrderedDict, defaultdict, deque)
 
 
@@ -99,6 +104,36 @@ def _encode_other(value: Any) -> Any:
     raise TypeError(f"an object of type {type(value).__name__} cannot be written as JSON")
 
 
+def plain_form(value: Any) -> Any:
+    """An `enc_hook` for inspecting a value that `encode_json` accepts. Its parts keep their types."""
+    if is_model(type(value)):
+        return value.model_dump(by_alias=True, warnings=False)
+    if type(value) is Interval:
+        return value.length
+    if isinstance(value, deque):
+        return list(value)
+    return plain if (plain := without_branch(without_numpy(value))) is not value else None
+
+
+def non_finite_errors(values: Sequence[Any], encoded: Sequence[bytes | None]) -> dict[int, Exception]:
+    """Return an error for the index of each value whose JSON has null in the place of a float."""
+    with suppress(*JSON_ERRORS):  # These searches are much faster, and rule out nearly every batch.
+        if b"null" not in b"".join(filter(None, encoded)) or not _NON_FINITE.search(_pack(values)):
+            return {}
+    problem = "JSON has no infinity or NaN, which this result has; map it to None or to text"
+    return {
+        index: ValueError(problem)
+        for index, value in enumerate(values)
+        if _has_non_finite(msgspec.to_builtins(value, enc_hook=plain_form))
+    }
+
+
+def _has_non_finite(plain: Any) -> bool:
+    if isinstance(plain, dict | list | tuple):
+        return any(map(_has_non_finite, plain.values() if isinstance(plain, dict) else plain))
+    return isinstance(plain, float) and not isfinite(plain)
+
+
 def _decode_other(kind: Any, value: Any) -> Any:
     if kind is object:
         return value
@@ -118,4 +153,5 @@ def _decode_other(kind: Any, value: Any) -> Any:
     return defaultdict(None, items) if container is defaultdict else container(items)
 
 
+_pack = msgspec.msgpack.Encoder(enc_hook=plain_form).encode
 encode_json = msgspec.json.Encoder(enc_hook=_encode_other).encode

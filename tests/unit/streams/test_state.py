@@ -133,8 +133,8 @@ def test_a_record_that_would_make_a_result_infinite_follows_the_error_policy(agg
     assert (results[-1], dead) == ({"x": result}, ["inf"])
 
 
-def test_a_sum_that_overflows_is_stored_as_infinity_and_written_as_null():
-    app = App("a")
+def test_a_sum_that_overflows_is_stored_as_infinity_and_never_written():
+    app = App("a", errors="skip")
     totals = app.stream("in", key=str, value=float).agg(x=total())
     totals.changes().to("out")
     with app.test() as test:
@@ -142,7 +142,7 @@ def test_a_sum_that_overflows_is_stored_as_infinity_and_written_as_null():
             test.send("in", 1e308, key="k")
         test.restart()
         test.send("in", 1.0, key="k")
-        assert [row["x"] for _, row in test.read("out", value=dict)] == [1e308, None, None]
+        assert [row["x"] for _, row in test.read("out", value=dict)] == [1e308]
 
 
 def test_a_minimum_can_begin_with_infinity():

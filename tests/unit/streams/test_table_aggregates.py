@@ -111,7 +111,8 @@ def test_each_change_gives_one_true_result_for_each_group_and_a_repeated_row_giv
     ],
 )
 def test_a_removed_value_leaves_no_trace_in_a_sum(kept, removed):
-    app, groups = grouping(sum=total(lambda row: (kept, removed)[row[1]]))
+    errors = "skip" if kept == 1e308 else "stop"  # The sum of both is infinite, and cannot be written.
+    app, groups = grouping(errors=errors, sum=total(lambda row: (kept, removed)[row[1]]))
     with app.test() as test:
         send(test, k=["a", 0], other=["a", 1])
         send(test, other=None)

@@ -18,7 +18,7 @@ from streamkeep.streams.engine.columns import Columns, Headers
 from streamkeep.streams.engine.lead_in import LeadIn
 from streamkeep.streams.engine.pacing import UNPACED, Pacing
 from streamkeep.streams.engine.partitioners import PartitionerWatch
-from streamkeep.streams.engine.state.latest import FirstCopy, LatestRows
+from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import ProcessingError, StateError
@@ -73,8 +73,8 @@ class Environment:
     """The dead-letter topic's `max_batch_bytes`."""
     can_keep_late: Callable[[], bool] = lambda: True
     """Creates the topic of late records if it is missing, and says whether it may be written."""
-    check_copy: Callable[[str, FirstCopy], None] = lambda _topic, _seen: None
-    """Ends the session if a table's first copy has more rows than a join has seen."""
+    check_copy: Callable[[str], None] = lambda _topic: None
+    """Ends the session if a table was empty at the start, and its first copy has begun since."""
     wall_shift_ms: int = 0
     """What is added to `wall_clock_ms` to date a timer's results, in a test that was given no start time."""
     earliest_windows: Mapping[Step, int] = field(default_factory=dict)

@@ -127,7 +127,7 @@ def _pass_to_stream(changes: TableChanges, rows: Sequence[Recomputed], *, is_mix
     failed: set[bytes] = set()
     for part, receivers in ((events, None), (altered, reach)):
         correction = Correction(is_mixed)
-        changes.emit(_batch(changes.step, part, correction if is_mixed else None, receivers))
+        changes.emit(_batch(changes.step, part, correction if is_mixed or receivers else None, receivers))
         failed.update(part[index].key for index in correction.failed)
     return failed
 

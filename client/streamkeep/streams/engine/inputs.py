@@ -125,6 +125,7 @@ class Source(Input):
         """The steps whose pending records count as unread, from upstream to downstream."""
         self.first_copy = 0
         """For a table, the `copy_of` its first copied row."""
+        self._recounts = list(refusals_of_replaceable_rows(step.topic, context.environment.partitions))
         self._head: Columns | None = None
         """The first queued batch in decoded form, or None until it is decoded.
 
@@ -205,8 +206,8 @@ class Source(Input):
     def _decode(self, batch: ConsumedBatch) -> Columns:
         """Decode a batch, and save its errors in `_dropped`. Each error is reported only when its record is
         processed, so that the dead letter is committed together with that record's offset."""
-        if any(REPLACEABLE_HEADER in batch.headers.get(at, ()) for at in (0, len(batch) - 1)):
-            refuse(refusals_of_replaceable_rows(self.step.topic, self.context.environment.partitions))
+        if self._recounts and any(REPLACEABLE_HEADER in each for each in batch.headers.values()):
+            refuse(self._recounts)
         self._dropped = {}
         origin = Origin(self.topic_partition, batch.offsets, batch.keys or [None] * len(batch), batch.values)
         keys = self._keys(batch, origin.keys)

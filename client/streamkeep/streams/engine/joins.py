@@ -19,7 +19,6 @@ from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.lateness import PARTLY_LATE, ClosingOperator, keep_late
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import History, Version
-from streamkeep.streams.engine.state.latest import FirstCopy
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -107,7 +106,7 @@ class GlobalLookup(Operator):
             encoded = [None if key is None or has_null(codec, key) else key for key in encoded]
         batch, rows = self.apply(skipping_none(find), batch, encoded)
         if not self.has_missed and any(row is None for row in rows):
-            self.context.environment.check_copy(self.step.topic, copy)
+            self.context.environment.check_copy(self.step.topic)
             self.has_missed, self.seen = True, (copy.name, copy.rows)
         _emit_joined(self, join, batch, rows)
 
@@ -172,7 +171,7 @@ class TableLookup(StatefulOperator):
         found = self.apply(self._find, batch, keys, times)
         if self._sources and not self.has_missed and any(row is None for row in found[1]):
             for source in self._sources:
-                self.context.environment.check_copy(source.step.topic, FirstCopy(source.first_copy))
+                self.context.environment.check_copy(source.step.topic)
             self.has_missed = True
         if self._late:
             pairs = enumerate(zip(keys, times, strict=True))

@@ -13,7 +13,14 @@ from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.partitioners import ONE_PARTITIONER, PartitionerWatch
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.state.store import TIME_BYTES, Backend, CanonicalKeyBackend
-from streamkeep.streams.engine.step import QUERIED, READING, STATEFUL, Role, Step, underlying_table
+from streamkeep.streams.engine.step import (
+    QUERIED,
+    STATEFUL,
+    Role,
+    Step,
+    task_inputs,
+    underlying_table,
+)
 from streamkeep.streams.errors import Refusal, StateError, TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import ROW_HASHES
@@ -84,10 +91,6 @@ def _record_keys(backend: Backend, offset: int) -> Iterable[bytes]:
     return (key[offset:] for key in backend if not key.startswith(RESERVED))
 
 
-def _readers(step: Step) -> list[Step]:
-    return [each for each in step.upstream(within_task=True) if each.role in READING]
-
-
 def _has_variants(step: Step) -> bool:
     return step.key.canonical is not None and step.key.type is not int
 
@@ -106,9 +109,9 @@ class KeyPlaces:
         self._step = step
         self._app = options.name
         self._partitions = partitions
-        self.readers = list(map(_readers, step.inputs))
-        self._topics = [each.topic for each in _readers(step) if each.role is Role.SOURCE]
-        self.is_repartitioned = len(_readers(step)) > len(self._topics)
+        self.readers = list(map(task_inputs, step.inputs))
+        self._topics = [each.topic for each in task_inputs(step) if each.role is Role.SOURCE]
+        self.is_repartitioned = len(task_inputs(step)) > len(self._topics)
         joins_source = len(step.inputs) > 1 and bool(self._topics)
         self.follows_repartition = self.is_repartitioned and (joins_source or _has_variants(step))
         self._is_strict = self.follows_repartition or (joins_source and not step.is_inherited)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.reach import feeding_topics
@@ -21,15 +21,18 @@ def repeats_windows(step: Step) -> bool:
     return window is not None and bool(window.emits_updates or window.lateness_ms)
 
 
-def refusals_of_replaceable_rows(topic: str, steps: Iterable[Step]) -> Iterator[Refusal]:
-    """Refuse the aggregates of a topic to which another application writes several rows for one window."""
+def refusals_of_replaceable_rows(topic: str, steps: Collection[Step]) -> Iterator[Refusal]:
+    """Refuse the aggregates of a topic in which another application replaces its earlier results."""
+    if any(each.role is Role.SINK and each.topic == topic for each in steps):
+        return  # The application's own graph has been checked.
     for step in steps:
         if step.role in _AGGREGATING and topic in feeding_topics(step, ("group_by", "records", "process")):
             yield Refusal(
-                f"a row of a window in topic '{topic}' replaces the earlier one, and step '{step.name}' "
-                "would count both",
+                f"a corrected row, or that of a window or group, replaces an earlier one in topic '{topic}', "
+                f"and step '{step.name}' would count both",
                 "Read the topic as app.table(topic, key=dict, value=dict), and aggregate it with group_by. "
-                "Then reset the application. To see every version of a row, begin with .records().",
+                "Then reset the application. To choose yourself, begin with .records(), where such a row "
+                "has the header streamkeep.replaceable.",
                 step.declared_at,
             )
 

@@ -15,6 +15,7 @@ from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.recounts import repeats_windows
 from streamkeep.streams.engine.stateless import Sink
 from streamkeep.streams.engine.type_hints import with_type_hints
+from streamkeep.streams.json_types import non_finite_errors
 from streamkeep.streams.placement import hashed_bytes
 from streamkeep.streams.published_types import field_types
 from streamkeep.streams.rows import FlatRow, column_types
@@ -28,6 +29,9 @@ class RowSink(Sink):
         batch, keys = self.apply(self.step.key.encode, batch, batch.keys)
         batch = batch.with_keys(keys)
         batch, rows = self.apply(self._row, batch, keys, all_with_defaults(batch.values))
+        if not self.step.is_inherited:
+            errors = non_finite_errors([row.fields for row in rows], [row.value for row in rows])
+            batch, rows = self.without_failed(batch, rows, errors)
         headers = list(map(self._headers, rows, batch.keys, batch.headers or [()] * len(rows)))
         values = [row.value for row in rows]
         batch = replace(batch, values=[row.fields for row in rows], headers=headers)

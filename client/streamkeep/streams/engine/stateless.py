@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from streamkeep._program.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep.datatypes.defaults import all_with_defaults
-from streamkeep.datatypes.row_keys import JSON_KEY_HEADER, NULL_KEY_HEADER
+from streamkeep.datatypes.row_keys import JSON_KEY_HEADER, NULL_KEY_HEADER, REPLACEABLE_HEADER
 from streamkeep.producer.arguments import header_pairs
 from streamkeep.streams.codecs import skipping_none
 from streamkeep.streams.declared_outputs import DeclaredOutput
@@ -22,10 +22,10 @@ from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.joins import JOINED, UNJOINED, is_captured, may_be_joined
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.engine.watermarks import Watermark
-from streamkeep.streams.json_types import is_model
+from streamkeep.streams.json_types import is_model, non_finite_errors
 from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")
@@ -249,6 +249,8 @@ class Sink(Operator):
         encode, has_tombstones = self._output.encoder(batch.values, kinds), type(None) in kinds
         batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
         if self.step.value.name == "json":
+            if not self.step.is_inherited:
+                batch, values = self.without_failed(batch, values, non_finite_errors(batch.values, values))
             batch = with_type_hints(batch, values)
         self.write_serialized(topic, batch.with_values(values))
 
@@ -270,6 +272,13 @@ class Sink(Operator):
         pairs = zip(batch.keys, batch.headers or [()] * len(batch), strict=True)
         return replace(batch, headers=[[*it, NULL_KEY_HEADER] if key is None else it for key, it in pairs])
 
+    def _replaces_rows(self, batch: Columns) -> bool:
+        """Return whether these results may have been computed again, for rows that the topic has already."""
+        if not self.step.is_table:
+            return batch.correction is not None and batch.reach is not None
+        is_group = underlying_table(self.step.inputs[0]).role is Role.GROUP and not self.step.is_inherited
+        return is_group or batch.correction is not None or batch.reach is not None
+
     def write_serialized(self, topic: str, batch: Columns, partition: int | None = None) -> None:
         batch, _ = self.without_oversized(batch, list(batch.keys))
         if not batch.values:
@@ -278,11 +287,17 @@ class Sink(Operator):
         times, now_ms = batch.times, self.context.environment.now_ms()
         if max(times) > self.context.environment.latest_time():
             times = [min(time, now_ms) for time in times]
+        self.context.write(Write(topic, batch.keys, batch.values, times, self._marked(batch), partition))
+
+    def _marked(self, batch: Columns) -> Sequence[Headers] | None:
         if (headers := batch.headers) and self._marks_joined_rows:
             headers = [[*it, JOINED] if is_captured(it) and JOINED not in it else it for it in headers]
         elif headers:
             headers = [[*it, UNJOINED] if is_captured(it) and may_be_joined(it) else it for it in headers]
-        self.context.write(Write(topic, batch.keys, batch.values, times, headers, partition))
+        if self._replaces_rows(batch):
+            each_headers = headers or [()] * len(batch)
+            headers = [it if REPLACEABLE_HEADER in it else [*it, REPLACEABLE_HEADER] for it in each_headers]
+        return headers
 
 
 class RoutingSink(Sink):

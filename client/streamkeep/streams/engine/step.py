@@ -136,6 +136,11 @@ class Step:
                 seen.update(step.inputs)
 
 
+def task_inputs(step: Step) -> list[Step]:
+    """Return the steps that read the topics from which a step gets its records."""
+    return [each for each in step.upstream(within_task=True) if each.role in READING]
+
+
 def version_text(version: int | str | None) -> str:
     """Check the argument `version=`, and return it as `Step.version`."""
     if version is not None and not isinstance(version, int | str):

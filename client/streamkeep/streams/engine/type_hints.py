@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import deque
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any
@@ -11,7 +10,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from streamkeep.datatypes.branches import without_branch
 from streamkeep.datatypes.declarations import (
     HINTS_HEADER,
     TEXT,
@@ -19,10 +17,9 @@ from streamkeep.datatypes.declarations import (
     published_types,
     types_header,
 )
-from streamkeep.datatypes.intervals import Interval
 from streamkeep.datatypes.python_values import TYPED_CLASSES, typed_parts
 from streamkeep.streams.engine.columns import Columns, Headers
-from streamkeep.streams.json_types import JSON_ERRORS, is_model
+from streamkeep.streams.json_types import JSON_ERRORS, plain_form
 
 _CHARACTERS = b"0123456789.eE+-:TZPMDSabcdf"
 _TYPED_STRING = re.compile(
@@ -46,20 +43,10 @@ def with_type_hints(batch: Columns, encoded: Sequence[bytes | None]) -> Columns:
 
 def _typed_fields(value: Any) -> ColumnType | None:
     try:
-        plain = msgspec.to_builtins(value, builtin_types=TYPED_CLASSES, str_keys=True, enc_hook=_plain)
+        plain = msgspec.to_builtins(value, builtin_types=TYPED_CLASSES, str_keys=True, enc_hook=plain_form)
     except JSON_ERRORS:  # The value itself has been encoded. Readers infer its types.
         return None
     return typed_parts([plain], _MAX_FIELDS) if type(plain) is dict else None
-
-
-def _plain(value: Any) -> Any:
-    if is_model(type(value)):
-        return value.model_dump(by_alias=True, warnings=False)
-    if type(value) is Interval:
-        return value.length
-    if isinstance(value, deque):
-        return list(value)
-    return plain if (plain := without_branch(value)) is not value else None
 
 
 def _headers(headers: Headers, found: ColumnType | None) -> Headers:

@@ -23,17 +23,18 @@ from streamkeep.streams.keys import KeyVariants
 from streamkeep.streams.options import Options
 from streamkeep.streams.placement import Placements
 from streamkeep.streams.runtime import offset_copies, state_marks
-from streamkeep.streams.runtime.deployment_plan import check_members, plan_takeover
+from streamkeep.streams.runtime.deployment_plan import Plan, check_members, plan_takeover
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.fill_plan import plan_filling
 from streamkeep.streams.runtime.key_samples import check_new_steps, find_key_forms
 from streamkeep.streams.runtime.open_windows import find_missed
-from streamkeep.streams.runtime.postgres_topics import wait_for_copies
+from streamkeep.streams.runtime.postgres_topics import wait_for_copy
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import partition_counts
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
 from streamkeep.streams.topology.about import About, OutputOrigins, without_topics
 from streamkeep.streams.topology.changes import Change
+from streamkeep.streams.topology.consent import token_for
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.reprocessing import read_from
@@ -230,8 +231,7 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     declared.inherited = set(current.inherited or ())
     current.key_forms = await find_key_forms(client, plan)
     await check_new_steps(client, plan, options)
-    joined = _newly_joined(graph, plan.stored).intersection(plan.existing)
-    await wait_for_copies(client, await origin_ids(client, joined))
+    current.whole_tables = await _whole_tables(client, plan, options)
     client_id = current.fingerprint + ("-to-end" if to_end else "") + ("" if options.finishes else "-open")
     client_id += _placement_suffix(graph, current)
     retention = RetentionWarnings()
@@ -261,12 +261,27 @@ async def deploy(client: Client, declared: Graph, options: Options, *, to_end: b
     )
 
 
-def _newly_joined(graph: Graph, stored: About | None) -> set[str]:
-    """Return the topics of the tables that a stream is about to look up for the first time."""
-    known = stored.internal if stored else {}
-    joins = (each for each in graph.steps if each.role is Role.LOOKUP and each.topic not in known)
-    tables = {it.topic for join in joins for it in join.inputs[1].upstream() if it.role is Role.SOURCE}
-    return tables if stored else tables | graph.global_topics.keys()
+async def _whole_tables(client: Client, plan: Plan, options: Options) -> list[bytes]:
+    """Wait for the copies of the tables that streams look up, unless an earlier start has done so."""
+    graph, whole = plan.layout.graph, list[bytes]()
+    known, recorded = (plan.stored.internal, plan.stored.whole_tables) if plan.stored else ({}, [])
+    read = _looked_up(graph)
+    new = {it.topic for join, it in read if join.topic not in known}
+    tables = {it.topic for _, it in read if it.is_table}
+    tables.update(it.topic for it in graph.steps if it.operator is GlobalLookup and not it.is_inherited)
+    # The other global tables are awaited only if their copy is known of.
+    accepted = {*options.accepted, *(token_for(it, "copy") for it in graph.global_topics.keys() - tables)}
+    tables.update(graph.global_topics)
+    for topic, origin in (await origin_ids(client, sorted(tables - graph.output_topics))).items():
+        if (origin in recorded and topic not in new) or await wait_for_copy(client, topic, accepted):
+            whole.append(origin)
+    return whole
+
+
+def _looked_up(graph: Graph) -> list[tuple[Step, Step]]:
+    """Return each source of a table that a stream joins, after that join, unless it is inherited."""
+    joins = [each for each in graph.steps if each.role is Role.LOOKUP and not each.is_inherited]
+    return [(join, it) for join in joins for it in join.inputs[1].upstream() if it.role is Role.SOURCE]
 
 
 def _placement_suffix(graph: Graph, current: About) -> str:

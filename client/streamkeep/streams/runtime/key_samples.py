@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
-from contextlib import aclosing
+from functools import partial
 from itertools import islice
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.applications import find_applications, read_from
 from streamkeep.admin.admin import ClusterAdmin
-from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
@@ -31,6 +30,7 @@ from streamkeep.streams.refusals import refuse
 from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.runtime.deployment_plan import Plan
 from streamkeep.streams.runtime.earlier_results import origin_ids
+from streamkeep.streams.runtime.loading import read_some
 from streamkeep.streams.runtime.postgres_topics import origins_with_row_keys
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import StoredRecords
@@ -43,7 +43,6 @@ from streamkeep.streams.topology.key_forms import (
     open_questions,
     own_rows,
 )
-from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.partitioning import positive_murmur2
@@ -113,7 +112,7 @@ async def _sample(client: Client, source: Step, count: int) -> KeySample | None:
     """Return None if the first records show nothing: they have no valid key, or another partitioner has
     placed one."""
     columns, valid = tuple[str, ...](), dict[bytes, bytes]()
-    for batch in await _read(client, source.topic, count, _SAMPLED_RECORDS):
+    for batch in await read_some(client, source.topic, count, _SAMPLED_RECORDS):
         columns = key_columns(batch.headers.get(0, ()))
         hashed = {key: hashed_bytes(written, columns) for key, written in _valid_keys(source, batch).items()}
         if any(positive_murmur2(it) % count != batch.topic_partition.partition for it in hashed.values()):
@@ -133,7 +132,7 @@ async def check_new_steps(client: Client, plan: Plan, options: Options) -> None:
     refusals = await _misplaced_keys(client, plan, new, options)
     for step in (each for each in new if each.role is Role.LOOKUP and goes_by_timestamps(each)):
         for table in (each.topic for each in step.inputs[1].upstream() if each.role is Role.SOURCE):
-            batches = await _read(client, table, plan.existing.get(table, 0), 1)
+            batches = await read_some(client, table, plan.existing.get(table, 0), 1)
             if headers := list(filter(is_captured, (it for each in batches for it in each.headers.values()))):
                 refusals += await _joined_rows(client, step, table, headers, options)
     refuse(refusals)
@@ -192,8 +191,8 @@ def _can_sample(reader: Step, plan: Plan) -> bool:
 
 
 async def _keys_at_both_ends(client: Client, source: Step, plan: Plan) -> list[tuple[int, Collection[bytes]]]:
-    batches = await _read(client, source.topic, plan.existing[source.topic], _CHECKED_RECORDS)
-    batches += await _read(client, source.topic, plan.existing[source.topic], _CHECKED_RECORDS, newest=True)
+    read = partial(read_some, client, source.topic, plan.existing[source.topic], _CHECKED_RECORDS)
+    batches = await read() + await read(newest=True)
     return [(each.topic_partition.partition, _valid_keys(source, each)) for each in batches]
 
 
@@ -203,26 +202,3 @@ def _valid_keys(source: Step, batch: ConsumedBatch) -> dict[bytes, bytes]:
     written = list(islice(dict.fromkeys(filter(None, batch.keys or ())), _CHECKED_RECORDS))
     keys, errors = map_column(lambda key: codec.encode(read_row_key(codec, key, columns)), written)
     return {keys[index]: key for index, key in enumerate(written) if index not in errors}
-
-
-async def _read(
-    client: Client, topic: str, count: int, records: int, *, newest: bool = False
-) -> list[ConsumedBatch]:
-    """Read about so many of each partition's oldest records, or of its newest if it has more than that. Open
-    transactions are not waited for."""
-    found: list[ConsumedBatch] = []
-    if not count:
-        return found
-    async with Consumer(client, reset="earliest") as consumer:
-        ends = await consumer.end_offsets(TopicPartition(topic, each) for each in range(count))
-        for partition, end in ends.items():
-            if end <= (records if newest else 0):
-                continue
-            await consumer.assign({partition: end - records if newest else "earliest"})
-            missing = records
-            async with aclosing(consumer.batches(until={partition: end})) as batches:
-                async for batch in batches:
-                    found.append(batch)
-                    if (missing := missing - len(batch)) <= 0:
-                        break
-    return found

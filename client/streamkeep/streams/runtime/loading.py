@@ -6,11 +6,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import aclosing
 from functools import partial
 from typing import Any
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.compacted import Loader
+from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.streams.codecs import Codec
@@ -104,6 +106,29 @@ def read_below(
             batches.clear()
     finally:
         on_loop(loader.close)
+
+
+async def read_some(
+    client: Client, topic: str, count: int, records: int, *, newest: bool = False
+) -> list[ConsumedBatch]:
+    """Read about so many of each partition's oldest records, or of its newest if it has more than that. Open
+    transactions are not waited for."""
+    found: list[ConsumedBatch] = []
+    if not count:
+        return found
+    async with Consumer(client, reset="earliest") as consumer:
+        ends = await consumer.end_offsets(TopicPartition(topic, each) for each in range(count))
+        for partition, end in ends.items():
+            if end <= (records if newest else 0):
+                continue
+            await consumer.assign({partition: end - records if newest else "earliest"})
+            missing = records
+            async with aclosing(consumer.batches(until={partition: end})) as batches:
+                async for batch in batches:
+                    found.append(batch)
+                    if (missing := missing - len(batch)) <= 0:
+                        break
+    return found
 
 
 class TopicCopy:

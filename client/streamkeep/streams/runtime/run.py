@@ -14,7 +14,6 @@ from streamkeep._program.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.key_checks import is_placed_by_producers
-from streamkeep.streams.engine.state.latest import FirstCopy
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime.deletions import deleted_topics
@@ -26,12 +25,13 @@ from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.loading import TopicCopy
 from streamkeep.streams.runtime.loop_calls import on_loop, only_in_this_process
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
-from streamkeep.streams.runtime.postgres_topics import is_copying, wait_for_copies
+from streamkeep.streams.runtime.postgres_topics import find_copy, wait_for_copy
 from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
 from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker
+from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.reprocessing import earliest_windows, plan_lead_in
 from streamkeep.streams.warning_codes import WarningCode, warn
@@ -82,6 +82,8 @@ class Run:
         self._client = client
         self._tables = {topic: TopicCopy(client, topic, key) for topic, key in graph.global_topics.items()}
         self._followed: list[TopicCopy] = []
+        self._copied = set(graph.output_topics)
+        """Further tables whose copy need not be awaited."""
         self._directory = StateDirectory(options, RealDisk(), self._client.clock.now_ms)
         self._async_calls = AsyncCalls(self.metrics, client.rng)
         self._stop_timeout = StopTimeout(stopping, options.stop_timeout_ms)
@@ -97,25 +99,13 @@ class Run:
             self._stop_timeout.watching(),
         ):
             resources.callback(on_loop, self._client.close)
+            is_finished = False
             try:
                 is_finished = self._run(resources, to_end=to_end)
             except CallsOverdue:
-                is_finished = False
-                warn(
-                    _logger,
-                    WarningCode.UNCOMMITTED_WORK,
-                    "'%s' has cancelled the calls that outlasted its stop_timeout; "
-                    "their records are not committed, and its next run reads them again",
-                    self._graph.app,
-                )
+                self._warn_of_uncommitted("has cancelled the calls that outlasted its stop_timeout")
             except AbandonedError:
-                is_finished = False
-                warn(
-                    _logger,
-                    WarningCode.UNCOMMITTED_WORK,
-                    "'%s' has stopped waiting for a read; its next run resumes from its last commit",
-                    self._graph.app,
-                )
+                self._warn_of_uncommitted("has stopped waiting for a read")
         if to_end and not is_finished and (self._was_signalled or was_signalled()):
             raise errors.StoppedError(f"a signal stopped '{self._graph.app}' before the end of its input")
 
@@ -157,16 +147,16 @@ class Run:
         self._followed = list(loads)
         self._state.global_tables = {topic: table.rows for topic, table in self._tables.items()}
 
-    async def _check_copy(self, topic: str, seen: FirstCopy) -> None:
-        is_unfinished = await is_copying(self._client, topic, seen.name)
-        if not is_unfinished and (table := self._tables.get(topic)) is not None:
-            await table.catch_up()  # The copy may have ended since the lookup.
-            is_unfinished = table.latest.first_copy != seen
-        if is_unfinished:
+    async def _check_copy(self, about: About, topic: str) -> None:
+        """Even a copy that has just ended may have rows that the join has not read."""
+        if topic in self._copied or (await origin_ids(self._client, [topic]))[topic] in about.whole_tables:
+            return
+        if (await find_copy(self._client, topic))[0] not in ("empty", "not captured"):
             raise _UnfinishedCopyError(topic)
 
     async def _load_copy(self, topic: str) -> None:
-        await wait_for_copies(self._client, await origin_ids(self._client, [topic]))
+        if await wait_for_copy(self._client, topic, self._options.accepted):
+            self._copied.add(topic)
         if topic in self._tables:
             await self._tables[topic].catch_up()
 
@@ -178,14 +168,11 @@ class Run:
             )
             on_loop(self._client.clock.sleep, _REJOIN_S)
         if self._stopping.is_set():
-            warn(
-                _logger,
-                WarningCode.UNCOMMITTED_WORK,
-                "'%s' has stopped, and its latest work may not be committed; "
-                "its next run resumes from its last commit: %s",
-                app,
-                error.message,
-            )
+            self._warn_of_uncommitted(f"has stopped ({error.message})")
+
+    def _warn_of_uncommitted(self, event: str) -> None:
+        text = "'%s' %s, and its latest work may not be committed; its next run resumes from its last commit"
+        warn(_logger, WarningCode.UNCOMMITTED_WORK, text, self._graph.app, event)
 
     def _can_resume(self, error: errors.StreamkeepError, deployment: Deployment) -> bool:
         if isinstance(error, errors.UnknownTopicError) and deployment.chosen_topics.forget():
@@ -233,7 +220,7 @@ class Run:
             self._client.clock.now_ms,
             deployment.max_letter_bytes,
             can_keep_late=lambda: self._waits.wait_for(deployment.chosen_topics.can_keep_late),
-            check_copy=lambda topic, seen: self._waits.wait_for(self._check_copy, topic, seen),
+            check_copy=lambda topic: self._waits.wait_for(self._check_copy, deployment.about, topic),
             placements=deployment.placements,
             right_versions=deployment.fill_plan.right_versions,
             earliest_windows=earliest_windows(deployment.layout, deployment.about.reprocessing),

@@ -220,6 +220,8 @@ class About(Struct):
     """The topics of `table_sinks`, or None if an earlier release wrote this description."""
     table_origins: dict[str, bytes] = {}
     """The origin id that each source table's topic had when the table's state began."""
+    whole_tables: list[bytes] = []
+    """The origin ids of the tables that streams look up, and for whose first copy they need not wait."""
     added_sinks: list[str] = []
     """The output topics that were added after the first start. Those of tables are filled."""
     row_outputs: dict[str, list[str]] = {}

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import NamedTuple
 
-from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
+from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step, task_inputs
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.placement import RowKeys
 from streamkeep.streams.topology.about import row_outputs
@@ -62,7 +62,7 @@ def open_questions(layout: Layout) -> Iterator[Copartitioned]:
     for topics in layout.copartitioned:
         readers = [it for it in layout.graph.steps if it.role in READING and it.topic in topics]
         part = Copartitioned(
-            [each for each in stateful if _readers(each)[0] in readers],
+            [each for each in stateful if task_inputs(each)[0] in readers],
             [each for each in readers if each.role is Role.SOURCE],
             [each for each in readers if each.role is Role.RECEIVE],
         )
@@ -113,17 +113,13 @@ def _fitting_forms(samples: Mapping[str, KeySample], used: Forms) -> list[RowKey
 
 def _are_sides_apart(join: Step, samples: Mapping[str, KeySample], used: Forms) -> bool:
     """Return whether no topic of a join's one side has the form of any topic of its other side."""
-    sides = ([each.topic for each in _readers(side)] for side in join.inputs)
+    sides = ([each.topic for each in task_inputs(side)] for side in join.inputs)
     return not any(
         _fitting_forms(
             {it: samples[it] for it in pair if it in samples}, {it: used[it] for it in pair if it in used}
         )
         for pair in product(*sides)
     )
-
-
-def _readers(step: Step) -> list[Step]:
-    return [each for each in step.upstream(within_task=True) if each.role in READING]
 
 
 def _apart_error(join: Step, samples: Mapping[str, KeySample], used: Forms) -> TopologyError:
