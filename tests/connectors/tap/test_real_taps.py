@@ -34,6 +34,7 @@ async def test_a_singer_tap_goes_on_from_its_state(cluster, tmp_path):
     config = {
         "command": installed("tap-jsonfile==0.1.2", "tap-jsonfile"),
         "settings": {"paths": [f"{tmp_path}/*.json"]},
+        "on_second_copy": "append",  # It keeps a state, but declares no cursor.
     }
     definition = {"name": "json", "connector": "tap", "config": config}
     for first in (0, 100):

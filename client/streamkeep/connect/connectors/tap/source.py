@@ -152,7 +152,7 @@ class TapSource(Source[Offset]):
             raise Refused(f"{origin} is not a catalog of protocol = {self.protocol!r}: {error!r}") from None
         if repeated and self.on_second_copy == "stop" and not (resumes and self.context.once):
             raise Refused(
-                f"the streams {repeated} have neither a key nor a cursor, so every run would add all their "
+                f"the streams {repeated} declare neither a key nor a cursor, so every run may add all their "
                 "rows again. Leave them out of `streams`, give them either in `catalog`, or set "
                 'on_second_copy = "append"'
             )
