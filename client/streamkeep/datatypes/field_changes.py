@@ -28,14 +28,20 @@ class FieldChanges(NamedTuple):
     """The name of the type that the value was written as. Only sinks that trace schemas get it."""
     nested_aliases: Callable[[FieldPath], Sequence[str]] | None = None
     """Returns the other names that a nested field has had. Only sinks that trace schemas get it."""
-    names_by_age: Sequence[str] = ()
-    """For those sinks, the top-level names of all versions, in the order in which they first appeared."""
+    earlier_names: Callable[[FieldPath], Sequence[str]] | None = None
+    """For those sinks, returns those of a field's other names that appeared before its present one."""
 
     def renamed(self, names: Mapping[str, str]) -> FieldChanges:
         """Return the changes after a user has given fields these new names, which replace earlier ones."""
-        nested, earlier = self.nested_aliases, {new: old for old, new in names.items()}
+        nested, older = self.nested_aliases, self.earlier_names
+        earlier = {new: old for old, new in names.items()}
+
+        def before(path: FieldPath) -> FieldPath:
+            return earlier.get(path[0], path[0]), *path[1:]
+
         return self._replace(
-            nested_aliases=nested and (lambda path: nested((earlier.get(path[0], path[0]), *path[1:]))),
+            nested_aliases=nested and (lambda path: nested(before(path))),
+            earlier_names=older and (lambda path: older(before(path))),
             aliases={name: each for name, each in self.aliases.items() if name not in names},
             written_as={name: each for name, each in self.written_as.items() if name not in names},
             added=[names.get(name, name) for name in self.added],

@@ -58,6 +58,25 @@ async def test_a_new_field_does_not_continue_the_column_of_a_renamed_one(send, t
     assert target.sql("select sum(b), sum(a) from items") == [(6, 100)]
 
 
+@pytest.mark.parametrize("first", [0, 1])
+async def test_a_new_member_does_not_continue_a_renamed_one(send, target, first):
+    def order(number, fields, value):
+        return number, avro("O", {"name": "m", "type": avro("M", *fields)}), {"m": value}
+
+    if not first:
+        await send(order(0, [{"name": "a"}], {"a": 0}))
+    else:  # The schema's history has the earlier name, but the table does not.
+        await send(order(0, [{"name": "a"}], {"a": 0}), order(1, [{"name": "b", "aliases": ["a"]}], {"b": 2}))
+    await send(order(1, [{"name": "b", "aliases": ["a"]}], {"b": 2}))
+    reuse = order(2, [{"name": "b"}, {"name": "a", "default": 0}], {"b": 3, "a": 100})
+    if not first:
+        with pytest.raises(Refused, match="Rename it to 'b' in all rows"):
+            await send(reuse)
+        target.sql("update items set m = jsonb_build_object('b', m -> 'a')")
+    await send(reuse)
+    assert target.sql("select sum((m -> 'b')::int), sum((m -> 'a')::int) from items") == [(5, 100)]
+
+
 @pytest.mark.parametrize("is_new", [True, False])
 async def test_rows_of_several_record_types_say_which_they_are(send, target, is_new):
     payment, refund = (avro(name, {"name": "cents"}) for name in ("shop.Payment", "shop.Refund"))

@@ -56,15 +56,15 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any], usual: Sequen
             siblings = [_protobuf_history(versions, it.full_name) for it in messages]
         other_names = cache(partial(_shared_names, fields, siblings))
         aliases = {it.name: others for it in fields if (others := other_names((it.name,)))}
-        by_age = tuple(dict.fromkeys(each.name for each in fields))
-        return FieldChanges(aliases, nested_aliases=other_names, names_by_age=by_age)
+        earlier_names = cache(partial(_earlier_names, fields))
+        return FieldChanges(aliases, nested_aliases=other_names, earlier_names=earlier_names)
 
     def changes(payload: bytes) -> FieldChanges:
         found, traced = reader.changes(payload), names_in(reader.type_name(payload))
         return found._replace(
             aliases={**found.aliases, **traced.aliases},
             nested_aliases=traced.nested_aliases,
-            names_by_age=traced.names_by_age,
+            earlier_names=traced.earlier_names,
         )
 
     return reader._replace(changes=changes) if len({*map(id, (*versions, *usual))}) > 1 else reader
@@ -79,14 +79,24 @@ class _Field(NamedTuple):
     inner: Callable[[], list[_Field]]
 
 
-def _other_names(fields: list[_Field], path: FieldPath) -> list[str]:
-    """Return the other names of the field at a path, given the top-level fields of all versions."""
+def _history(fields: list[_Field], path: FieldPath) -> tuple[list[_Field], set[str]]:
+    """Return the versions and marks of the field at a path, given the top-level fields of all versions."""
     for name in path:
         # A name may have passed from one field to another. It then means the latest.
         own = next((each.marks for each in reversed(fields) if each.name == name), set())
         marks = _linked(min(own), [each.marks for each in fields]) if own else own
         same = [each for each in fields if each.marks & marks]
         fields = [inner for each in same for inner in each.inner()]
+    return same, marks
+
+
+def _earlier_names(fields: list[_Field], path: FieldPath) -> list[str]:
+    names = [each.name for each in _history(fields, path)[0]]
+    return list(dict.fromkeys(names[: names.index(path[-1])])) if path[-1] in names else []
+
+
+def _other_names(fields: list[_Field], path: FieldPath) -> list[str]:
+    same, marks = _history(fields, path)
     aliases = sorted(mark for mark in marks if not mark.isdecimal())
     return [each for each in dict.fromkeys([*(it.name for it in same), *aliases]) if each != path[-1]]
 

@@ -58,10 +58,10 @@ def taken_column(table: Table, entry: Entry, record: Record) -> tuple[str, str] 
     """Return a renamed field and its column, if a newer field has taken the name of that column."""
     if not (isinstance(record, DecodedRecord) and (fields := entry.fields)) or record.value_changes.is_final:
         return None
-    by_age = record.value_changes.names_by_age
+    earlier_names = record.value_changes.earlier_names
     for name, aliases in record.value_changes.aliases.items():
-        if name in fields and name in by_age and not table.column_of(name):
-            for alias in by_age[: by_age.index(name)]:
+        if earlier_names and name in fields and not table.column_of(name):
+            for alias in earlier_names((name,)):
                 if alias in aliases and alias in fields and (column := table.column_of(alias)):
                     return name, column
     return None

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from streamkeep.connect.connectors.sql.rows import Entry, Table, split_fields
+from streamkeep.connect.errors import Refused, rewrite_advice
 from streamkeep.connect.records import DecodedRecord, Record
 from streamkeep.datatypes.declarations import ColumnType, published_types
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges, FieldPath
@@ -38,7 +39,8 @@ _UNCHANGED = _Plan()
 class MemberNames:
     """Remembers the name that it has chosen for each member, because finding it may scan the table."""
 
-    def __init__(self) -> None:
+    def __init__(self, sink: str) -> None:
+        self._sink = sink
         self._chosen: dict[tuple[str, ...], str] = {}
 
     def fitted(
@@ -67,15 +69,25 @@ class MemberNames:
         for name, column_type in published.members.items():
             column = next(filter(None, map(table.column_of, (name, *changes.aliases.get(name, ())))), None)
             if column and table.columns[column].kind == "json":
-                choose = partial(self._choose, has_member, table.name, column)
+                choose = partial(self._choose, has_member, (table.name, column))
                 plans[name] = _plan(column_type, (name,), "$", changes, choose)
         return {name: each for name, each in plans.items() if each != _UNCHANGED}
 
-    def _choose(self, has_member: HasMember, table: str, column: str, within: str, names: list[str]) -> str:
-        if (place := (table, column, within, *names)) not in self._chosen:
-            stored = (each for each in names if has_member(table, column, _step(within, each)))
+    def _choose(
+        self, has_member: HasMember, target: tuple[str, str], within: str, names: list[str], reused: list[str]
+    ) -> str:
+        """`reused` are earlier names of the member that other fields have now."""
+        table, column = target
+        if (place := (table, column, within, *names, *reused)) not in self._chosen:
+            stored = (each for each in (*names, *reused) if has_member(table, column, _step(within, each)))
             self._chosen[place] = next(stored, names[0])
-        return self._chosen[place]
+        if (chosen := self._chosen[place]) in reused:
+            raise Refused(
+                f"in the column {column!r} of the table {table}, the member {_step(within, chosen)} has the "
+                f"values of the field {names[0]!r}, which was renamed, and a new field has taken that name. "
+                f"Rename it to {names[0]!r} in all rows, or {rewrite_advice(self._sink)}"
+            )
+        return chosen
 
 
 def _plan(
@@ -83,7 +95,7 @@ def _plan(
     path: FieldPath,
     within: str,
     changes: FieldChanges,
-    choose: Callable[[str, list[str]], str],
+    choose: Callable[[str, list[str], list[str]], str],
 ) -> _Plan:
     """`path` has the record's names, and `within` is the same place in the table's documents."""
     if column_type.kind in ("list", "map"):
@@ -97,7 +109,9 @@ def _plan(
     for name, member_type in types.items():
         taken = {*types, *names.values()}
         aliases = [each for each in changes.nested_aliases((*path, name)) if each not in taken]
-        if (stored := choose(within, [name, *aliases]) if aliases else name) != name:
+        earlier = changes.earlier_names((*path, name)) if changes.earlier_names else ()
+        reused = [each for each in earlier if each in types]
+        if (stored := choose(within, [name, *aliases], reused) if aliases or reused else name) != name:
             names[name] = stored
         if (inner := _plan(member_type, (*path, name), _step(within, stored), changes, choose)) != _UNCHANGED:
             members[name] = inner

@@ -78,7 +78,7 @@ class Writer:
         self._unfilled: set[tuple[str, str, str]] = set()
         self._without_quotes: set[str] = set()
         """The tables that were found to have no key in quotes."""
-        self._member_names = MemberNames()
+        self._member_names = MemberNames(context.name)
         self._record_types: dict[str, set[str]] = defaultdict(set)
         """By table."""
         self._context = context
