@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 
 from streamkeep.streams import App, ProcessingError, TopologyError, mean, session, total, tumbling
+from streamkeep.streams.topology import planner
 
 TYPES = [("streamkeep.types", b"took=interval")]
 
@@ -81,6 +82,14 @@ def test_a_second_application_does_not_add_a_correction_to_the_row_that_it_repla
     with pytest.raises(TopologyError, match="group_by"):
         second_total(rows, as_stream)
     assert second_total(rows, as_table) == 2
+
+
+def test_a_window_of_0_8_0_marks_its_rows_only_if_it_corrects_them(monkeypatch):
+    marked = planner._marked
+    monkeypatch.setattr(planner, "_marked", lambda steps, _: marked(steps, {it.topic for it in steps}))
+    assert second_total(rows_of(tumbling("1h")), as_stream) == 1
+    with pytest.raises(TopologyError, match="group_by"):
+        second_total(rows_of(tumbling("1h"), allowed_lateness="1d"), as_stream)
 
 
 def test_a_second_application_may_add_up_rows_that_are_never_replaced():

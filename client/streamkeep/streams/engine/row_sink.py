@@ -59,7 +59,7 @@ class RowSink(Sink):
                 headers.append(cached_header(TYPES_HEADER, *types.items()))
             if self.step.is_table and table_key != row.key:
                 headers.append((TABLE_KEY_HEADER, table_key))
-        if not self.step.is_inherited and repeats_windows(self.step.inputs[0]):
+        if repeats_windows(self.step.inputs[0]):
             headers.append(REPLACEABLE_HEADER)
         return headers
 
