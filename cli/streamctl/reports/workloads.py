@@ -23,6 +23,7 @@ from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.connect.control.topics import CONTROL_TOPIC
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, UnknownTopicError
 from streamkeep.mirror.config import STATE_PREFIX, is_link_name
+from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.topics import SCHEDULES_SUFFIX, application_names
 
 if TYPE_CHECKING:
@@ -98,6 +99,8 @@ async def _connectors(cluster: Cluster) -> list[Problem]:
 
     if not await may_be_readable(cluster, CONTROL_TOPIC):
         return await unread_warnings(cluster, kinds.CONNECTORS_DENIED, [CONTROL_TOPIC])
+    if (await cluster.admin.describe_topic(CONTROL_TOPIC)).mirror.state in MIRROR_STATES:
+        return []  # They run in the source cluster.
     return [problem for each in await list_connectors(cluster) for problem in of_connector(each)]
 
 
