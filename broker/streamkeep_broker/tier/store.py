@@ -102,7 +102,7 @@ class Store:
             is_lost = True
             problem = (
                 f"{error}: this broker reaches another bucket than the others, a folder is not shared or "
-                "mounted, or the bucket is lost"
+                "mounted, or the bucket is lost. Only for a lost one, run `streamctl tier enable URL --lost`"
             )
         except (BucketError, DamagedObjectError) as error:
             problem, is_lost = str(error), isinstance(error, DamagedObjectError)

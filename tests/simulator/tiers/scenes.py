@@ -153,7 +153,8 @@ async def a_broker_with_another_bucket_uploads_nothing(world):
     await world.write(T, 100)
     await asyncio.sleep(5)
     require(not other.objects, WHOLE, "objects went to the wrong bucket")
-    assert "another bucket" in (await status(world)).bucket_problem
+    problem = (await status(world)).bucket_problem
+    assert "another bucket" in problem and "--lost" in problem
     await world.read_all(T)
 
 
