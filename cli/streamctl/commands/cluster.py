@@ -72,7 +72,19 @@ def _show(invocation: Invocation, found: DescribeClusterResponse, quorum: Descri
 async def _described(cluster: Cluster) -> tuple[DescribeClusterResponse, DescribeQuorumResponse]:
     import asyncio
 
-    return await asyncio.gather(cluster.admin.describe_cluster(), cluster.quorum())
+    from streamkeep_common.errors import StreamkeepError
+    from streamkeep_common.methods import DESCRIBE_CLUSTER
+    from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterRequest
+
+    found, quorum = await asyncio.gather(cluster.admin.describe_cluster(), cluster.quorum())
+    active = next((each.address for each in found.coordinators if each.active), "")
+    if active and any(not (each.fenced or each.version) for each in found.brokers):
+        try:  # Only the active coordinator knows the brokers' versions.
+            ask = cluster.client.coordinators.ask_one
+            found = await ask(active, DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=2)
+        except StreamkeepError as error:
+            cluster.warn(f"the brokers' versions are unknown: {error}")
+    return found, quorum
 
 
 def _fields(found: DescribeClusterResponse, quorum: DescribeQuorumResponse) -> dict[str, object]:

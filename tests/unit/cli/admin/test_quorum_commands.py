@@ -7,11 +7,13 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner, Result
 
 from streamctl.cluster import Cluster
+from streamctl.commands.cluster import _described
 from streamctl.errors import ExitCode
 from streamctl.invocation import Invocation
 from streamctl.main import cli
@@ -309,3 +311,18 @@ def test_the_cluster_shows_its_quorum_and_what_an_upgrade_would_bring(admin: Fak
     ]
     assert (described["feature_level"], described["supported_feature_level"]) == (1, 2)
     assert "level 1, upgradable to 2" in streamctl("cluster", "describe").stdout
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_the_brokers_versions_come_from_the_active_coordinator_if_it_answers(is_reachable: bool) -> None:
+    def described(version: str) -> DescribeClusterResponse:
+        found = DescribeClusterResponse()
+        found.coordinators.add(address=ACTIVE.address, active=True)
+        found.brokers.add(broker_id=1, version=version)
+        return found
+
+    client, admin, warnings = AsyncMock(), AsyncMock(), list[str]()
+    admin.describe_cluster.return_value = described("")
+    client.coordinators.ask_one.side_effect = [described("1.0") if is_reachable else NoQuorumError("gone")]
+    found, _ = asyncio.run(_described(Cluster(client, admin, warn=warnings.append)))
+    assert (found.brokers[0].version, len(warnings)) == (("1.0", 0) if is_reachable else ("", 1))
