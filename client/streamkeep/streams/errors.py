@@ -34,7 +34,8 @@ class ProcessingError(StreamkeepError):
     """
 
     advice = (
-        "The record was not committed and is read again at the next start. "
+        "The record was not committed and is read again at the next start. If the input's fields have "
+        "changed, accept both forms: give a new field a default, and read a renamed one under both names. "
         "To continue without such records, pass App(errors='skip') or the name of a dead-letter topic."
     )
 

@@ -31,7 +31,11 @@ from streamkeep.streams.engine.messages import (
     decode_message,
 )
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.recounts import refusals_of_replaceable_rows
+from streamkeep.streams.engine.recounts import (
+    is_update,
+    refusals_of_replaceable_rows,
+    refusals_of_updated_rows,
+)
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.engine.windows.windowing import FixedWindows
@@ -126,6 +130,7 @@ class Source(Input):
         self.first_copy = 0
         """For a table, the `copy_of` its first copied row."""
         self._recounts = list(refusals_of_replaceable_rows(step.topic, context.environment.partitions))
+        self._updates = list(refusals_of_updated_rows(step, context.environment.partitions))
         self._head: Columns | None = None
         """The first queued batch in decoded form, or None until it is decoded.
 
@@ -206,8 +211,7 @@ class Source(Input):
     def _decode(self, batch: ConsumedBatch) -> Columns:
         """Decode a batch, and save its errors in `_dropped`. Each error is reported only when its record is
         processed, so that the dead letter is committed together with that record's offset."""
-        if self._recounts and any(REPLACEABLE_HEADER in each for each in batch.headers.values()):
-            refuse(self._recounts)
+        self._refuse_recounts(batch)
         self._dropped = {}
         origin = Origin(self.topic_partition, batch.offsets, batch.keys or [None] * len(batch), batch.values)
         keys = self._keys(batch, origin.keys)
@@ -225,6 +229,12 @@ class Source(Input):
             self.first_copy = next(filter(None, map(copy_of, batch.headers.values())), 0)
         headers = self._headers(batch)
         return Columns(keys, values, times, self._watermarks(times), headers, origin, timestamps=timestamps)
+
+    def _refuse_recounts(self, batch: ConsumedBatch) -> None:
+        if self._recounts and any(REPLACEABLE_HEADER in each for each in batch.headers.values()):
+            refuse(self._recounts)
+        if self._updates and any(map(is_update, batch.headers.values())):
+            refuse(self._updates)
 
     def _values(self, batch: ConsumedBatch) -> Sequence[Any]:
         codec = self.step.value

@@ -1,9 +1,10 @@
-"""Finds the aggregates that receive several results for one window, and those of them that count it once."""
+"""Finds the aggregates that receive several versions of one window or row, and those that count it once."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from streamkeep.streams.engine.columns import Headers
 from streamkeep.streams.engine.map_async import MapAsync
 from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.reducers import FoldReducer
@@ -35,6 +36,28 @@ def refusals_of_replaceable_rows(topic: str, steps: Collection[Step]) -> Iterato
                 "has the header streamkeep.replaceable.",
                 step.declared_at,
             )
+
+
+def refusals_of_updated_rows(source: Step, steps: Collection[Step]) -> Iterator[Refusal]:
+    """Refuse the aggregates that would take the update of a captured row for another event."""
+    if source.is_table:
+        return
+    chosen = ("group_by", "records", "process", "changes")
+    for step in steps:
+        if step.role in _AGGREGATING and source.topic in feeding_topics(step, chosen):
+            yield Refusal(
+                f"topic '{source.topic}' has an update of a database's row, and step '{step.name}' would "
+                "count the row again",
+                "To count each row once, use app.table(...).group_by(...).agg(...), and group by the hour or "
+                "day instead of a window. If every change is an event, begin with "
+                ".records().map(lambda it: it.value), where an update has the header op=u.",
+                step.declared_at,
+            )
+
+
+def is_update(headers: Headers) -> bool:
+    """Return whether these are the headers of a row that the `postgres` source has seen updated."""
+    return ("op", b"u") in headers and "lsn" in dict(headers)
 
 
 def rolled_up_window(step: Step) -> Step | None:

@@ -1,0 +1,83 @@
+"""A program over a captured table gives that table's totals, or stops and says how to get them."""
+
+import pytest
+from msgspec import Struct
+
+from streamkeep.streams import App, ProcessingError, TopologyError, total, tumbling
+from streamkeep.streams.engine.context import Write
+from tests.support.streams.rolling import Rolling
+
+
+def capture(test, op, cents, *, key="1"):
+    test.send("orders", cents, key=key, at=1, headers={"op": op, "lsn": b"0/1"})
+
+
+def orders(app):
+    return app.stream("orders", key=str, value=int)
+
+
+def table(app):
+    return app.table("orders", key=str, value=int)
+
+
+def summing(read):
+    app = App("a")
+    read(app).agg(cents=total(int)).to("out")
+    return app
+
+
+@pytest.mark.parametrize(
+    "read",
+    [orders, lambda app: orders(app).key_by(str).window(tumbling("1h"), grace="1m")],
+    ids=["total", "window"],
+)
+def test_an_aggregate_of_a_stream_stops_at_an_updated_row(read):
+    with pytest.raises(TopologyError, match=r"count the row again") as error, summing(read).test() as test:
+        capture(test, b"c", 5)
+        capture(test, b"u", 7)
+    assert "group_by" in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("read", "cents"),
+    [
+        (lambda app: table(app).group_by(lambda _: "all"), 7),
+        (lambda app: table(app).changes().filter(bool), 12),
+        (lambda app: orders(app).records().map(lambda it: it.value), 12),
+    ],
+    ids=["rows", "changes", "records"],
+)
+def test_a_program_can_choose_between_rows_and_changes(read, cents):
+    with summing(read).test() as test:
+        capture(test, b"c", 5)
+        capture(test, b"u", 7)
+        assert test.read("out")[-1][1] == {"cents": cents}
+
+
+def test_the_rows_of_an_outbox_are_events():
+    with summing(orders).test() as test:
+        capture(test, b"c", 5)
+        capture(test, b"d", None)
+        test.send("orders", 7, key="1", headers={"op": b"u"})  # Another writer's header.
+        assert test.read("out")[-1][1] == {"cents": 12}
+
+
+class Order(Struct):
+    total: int
+
+
+def test_the_advice_for_a_renamed_column_keeps_its_rows():
+    app = App("a")
+    app.table("orders", key=str, value=Order).to("out")
+    with pytest.raises(ProcessingError) as error, app.test() as test:
+        test.send("orders", {"amount": 5}, key="1")
+    assert "both names" in error.value.advice
+
+
+def test_a_deployed_total_keeps_its_state_when_it_takes_every_change_for_an_event():
+    app = Rolling(lambda app: orders(app).count().to("out"), partitions=1)
+    app.send("orders", a=1)
+    app.deploy(lambda app: orders(app).records().map(lambda it: it.value).count().to("out"))
+    app.run.write(Write("orders", [b"a"], [b"2"], [1], [[("op", b"u"), ("lsn", b"0/1")]]))
+    app.run.settle()
+    assert app.rows("out") == {"a": 2}
