@@ -20,7 +20,7 @@ from click.testing import CliRunner
 
 import streamkeep
 from streamctl.main import cli
-from streamkeep.connect import testing
+from streamkeep.connect import Refused, testing
 from streamkeep.connect.connectors.postgres import source
 from streamkeep.testing import Cluster
 from tests.connectors.postgres_server import PostgresServer
@@ -90,7 +90,17 @@ class Pipeline:
             await testing.run_once(self.bootstrap, self.source)
         await testing.run_once(self.bootstrap, self.source)
         for each in self.sinks:
-            await testing.run_once(self.bootstrap, each)
+            await self._deliver(each)
+
+    async def _deliver(self, sink):
+        """Run a sink, and add the columns that it asks for."""
+        while True:
+            try:
+                return await testing.run_once(self.bootstrap, sink)
+            except Refused as error:
+                if not (statements := re.findall(r"ALTER TABLE [^;]*;", str(error))):
+                    raise
+                self.mirror.sql(*statements)
 
     def notices(self):
         connectors = json.loads(self.streamctl("connect", "list", "-o", "json"))

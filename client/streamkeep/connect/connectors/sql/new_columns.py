@@ -132,6 +132,18 @@ def new_columns(
     return [_column(database, name, each, is_key=name in key) for name, each in wanted.items()]
 
 
+def abandoned_column(table: Table, rows: Sequence[tuple[Fields, Record]], new: Collection[str]) -> str | None:
+    """Return a column that a captured table with `new` fields lacks, and whose values would stay for good."""
+    for fields, record in rows if table.key else ():
+        if "lsn" in dict(record.headers) and not fields.keys().isdisjoint(new):
+            # A large value that has not changed is absent, but its type is published.
+            filled = set(map(table.column_of, {*fields, *(published_types(record.headers) or ANY).members}))
+            for name, column in table.columns.items():
+                if not (name in filled or name in table.key or column.has_default or column.is_generated):
+                    return name
+    return None
+
+
 def _missing_fields(table: Table, rows: Sequence[tuple[Fields, Record]]) -> dict[str, _Field]:
     known = set(filter(table.column_of, {name for fields, _ in rows for name in fields}))
     missing: dict[str, _Field] = defaultdict(_Field)

@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -33,7 +33,7 @@ from streamkeep.connect.connectors.sql.fitting import (
 from streamkeep.connect.connectors.sql.keys import in_quotes, other_row_key, wider_key
 from streamkeep.connect.connectors.sql.member_names import MemberNames
 from streamkeep.connect.connectors.sql.mysql import MysqlDialect
-from streamkeep.connect.connectors.sql.new_columns import new_columns
+from streamkeep.connect.connectors.sql.new_columns import abandoned_column, new_columns
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -423,9 +423,19 @@ class Writer:
         if not (columns if table else rows):
             return False
         dialect.adapt_new_columns(name, columns, key)
+        if table and (old := abandoned_column(table, rows, [each.name for each in columns])):
+            new = columns[0].name
+            raise Refused(
+                f"the captured table has the column {new!r} but not {old!r}, so {old!r} in the table {name} "
+                "would keep outdated values. If it was renamed, you can keep its name with a `rename` "
+                f"transform that has `fields = {{ {json.dumps(new)} = {json.dumps(old)} }}`. Otherwise drop "
+                f"{old!r} once the sink has caught up, unless you fill it yourself, and now run: "
+                + " ".join(f"{each};" for each in _additions(connection, settings.schema, table, columns))
+            )
         with without_timeout(connection):
             if table:
-                _add_columns(connection, settings.schema, table, columns)
+                for statement in _additions(connection, settings.schema, table, columns):
+                    connection.exec_driver_sql(statement)
             else:
                 dialect.create(_new_table(settings.schema, name, key, columns))
         dialect.note_new_columns(name, columns)
@@ -493,12 +503,10 @@ def _new_table(schema: str | None, name: str, key: Sequence[str], columns: list[
     return sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key))
 
 
-def _add_columns(
+def _additions(
     connection: sa.Connection, schema: str | None, table: Table, columns: list[sa.Column[Any]]
-) -> None:
+) -> Iterator[str]:
     additions = sa.Table(table.name, sa.MetaData(schema), *columns)
     target = connection.dialect.identifier_preparer.format_table(additions)
     for column in additions.columns:
-        connection.exec_driver_sql(
-            f"ALTER TABLE {target} ADD {sa.schema.CreateColumn(column).compile(connection)}"
-        )
+        yield f"ALTER TABLE {target} ADD {sa.schema.CreateColumn(column).compile(connection)}"

@@ -1,0 +1,46 @@
+"""A captured table's renamed column does not silently leave outdated values under its old name."""
+
+import json
+import re
+import tomllib
+
+import pytest
+
+from streamkeep import Producer
+from streamkeep.connect import Refused
+
+pytestmark = pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
+
+
+async def capture(delivery, **row):
+    delivery.config |= {"auto_create": True, "key": ["id"]}
+    types = ",".join(f"{name}=integer" for name in ("id", *row))
+    headers = {"op": "u", "lsn": "0/1", "source": "shop/public.items", "streamkeep.types": types}
+    sent = {name: value for name, value in row.items() if value is not ...}
+    async with Producer(delivery.cluster.bootstrap) as producer:
+        await producer.send(delivery.topic, json.dumps({"id": 1, **sent}).encode(), key=b"1", headers=headers)
+
+
+@pytest.mark.parametrize("keeps_name", [False, True])
+async def test_a_rename_stops_the_sink_until_its_advice_is_followed(delivery, target, keeps_name):
+    await capture(delivery, total=5)
+    await delivery.run()
+    await capture(delivery, total=6)
+    await capture(delivery, amount=7)
+    with pytest.raises(Refused, match="'total'") as error:
+        await delivery.run()
+    if keeps_name:
+        fields = tomllib.loads(re.search("`(fields = .*?)`", str(error.value))[1])
+        delivery.definition["transform"] = {"type": "rename", **fields}
+    else:
+        target.sql(re.search("ALTER TABLE .*?;", str(error.value))[0])
+    await delivery.run()
+    assert delivery.rows() == ([(1, 7)] if keeps_name else [(1, 6, 7)])
+
+
+async def test_an_added_column_stops_nothing_beside_a_large_value_that_was_not_sent(delivery):
+    await capture(delivery, total=5)
+    await delivery.run()
+    await capture(delivery, total=..., tax=1)
+    await delivery.run()
+    assert delivery.rows() == [(1, 5, 1)]
