@@ -1,11 +1,13 @@
 """Whatever ends the waiting for a reader, somebody is told, and nothing ends it for no gain."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
 from streamctl.cluster import Cluster
 from streamctl.reports.health import check_health
+from streamctl.reports.retention import survey
 from streamkeep import Consumer, QueueConsumer
 from streamkeep.errors import DiskFullError, OffsetOutOfRangeError
 from streamkeep_broker.groups.consumer_protocol import encode_subscription
@@ -61,6 +63,21 @@ async def test_a_group_that_has_never_committed_is_waited_for_however_late_the_r
     await world.pass_days(36)
     assert not await notices(world, "reader-overtaken"), "it has not lost what had gone before it came"
     assert await first_offset(world) == 2
+
+
+@simulated()
+async def test_a_group_that_deletes_what_it_has_read_during_the_check_has_lost_nothing(world):
+    await world.fill(3)
+    await world.commit(1)
+    leaders = survey._leaders
+
+    async def after_a_purge(*arguments):
+        await world.commit(3)
+        await world.admin.delete_records({T: 3})
+        return await leaders(*arguments)
+
+    with patch.object(survey, "_leaders", after_a_purge):
+        assert not await notices(world, "reader-overtaken")
 
 
 @simulated("out of reach", "within reach", min_free_bytes="0")

@@ -65,6 +65,7 @@ async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: b
     visible = [each for each in readers if not each.is_hidden]
     read = {each.policy.topic for each in visible}
     await _add_logs(cluster, visible, [each for each in topics if each.name in read])
+    await _confirm_losses(cluster, [each for each in visible if each.kind == "group" and each.missed()])
     for each in visible:
         each.begin_searches()
     searches = [search for each in visible for search in each.searches()]
@@ -188,6 +189,18 @@ async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequenc
         log = logs[name.topic].pop(name)
         if not isinstance(end, StreamkeepError):
             logs[name.topic][name] = log._replace(end=min(log.end, end.offset))
+
+
+async def _confirm_losses(cluster: Cluster, groups: Sequence[Reader]) -> None:
+    """Ask for the offsets again: Streams deletes what it has committed, and may have done both meanwhile."""
+    if not groups:
+        return
+    commits = (await cluster.admin.list_group_offsets(sorted({each.name for each in groups}))).succeeded
+    for group in groups:
+        for name in group.missed():
+            commit = commits.get(group.name, {}).get(name)
+            if commit and commit.metadata != PROVISIONAL_METADATA:
+                group.offsets[name.partition] = min(commit.offset, group.logs[name].start)
 
 
 async def _leaders(cluster: Cluster, topics: Sequence[TopicInfo]) -> dict[TopicPartition, Leader]:
