@@ -6,7 +6,7 @@ import Connect, and those fields never change.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Literal
 from urllib.parse import quote
@@ -95,12 +95,12 @@ async def find_copy(client: Client, topic: str) -> tuple[CopyState, list[_Captur
     return "abandoned" if first else "empty", []
 
 
-def _is_of_source(headers: dict[str, bytes | None]) -> bool:
+def _is_of_source(headers: Mapping[str, bytes | None]) -> bool:
     return "lsn" in headers and TYPES_HEADER in headers and KEY_HEADER not in headers
 
 
 def _captures(
-    tables: list[_Entry], origin: str, first: list[dict[str, bytes | None]]
+    tables: list[_Entry], origin: str, first: Sequence[Mapping[str, bytes | None]]
 ) -> dict[bytes, _Captured | None]:
     """A topic without a connector may be derived from a captured one, whose default name its headers give."""
     sources = {(each.get("source") or b"").replace(b"/", b".") for each in first if "lsn" in each}
