@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from streamkeep.connect import Refused
+from streamkeep.connect import Refused, testing
 from tests.support import sales
 from tests.support.schema_registry import MockRegistry, compiled_protobuf
 
@@ -75,6 +75,20 @@ async def test_a_new_member_does_not_continue_a_renamed_one(send, target, first)
         target.sql("update items set m = jsonb_build_object('b', m -> 'a')")
     await send(reuse)
     assert target.sql("select sum((m -> 'b')::int), sum((m -> 'a')::int) from items") == [(5, 100)]
+
+
+async def test_a_rewritten_table_keeps_a_renamed_member_apart_from_a_new_one(send, target, delivery):
+    def order(number, fields, value):
+        return number, avro("O", {"name": "m", "type": avro("M", *fields)}), {"m": value}
+
+    await send(order(0, [{"name": "a"}], {"a": 1}))
+    await send(order(1, [{"name": "b", "aliases": ["a"]}], {"b": 2}))
+    with pytest.raises(Refused, match="empty its tables"):
+        await send(order(2, [{"name": "b"}, {"name": "a", "default": 0}], {"b": 3, "a": 100}))
+    target.sql("truncate items")
+    await testing.delete(delivery.cluster.bootstrap, delivery.definition)
+    await send()
+    assert target.sql("select sum((m -> 'b')::int), sum((m -> 'a')::int) from items") == [(6, 100)]
 
 
 @pytest.mark.parametrize("is_new", [True, False])

@@ -7,7 +7,7 @@ import duckdb
 import pytest
 
 from streamkeep import Producer
-from streamkeep.connect import testing
+from streamkeep.connect import Refused, testing
 from tests.integration.connect.test_schemas import registry
 from tests.support import sales
 
@@ -37,17 +37,25 @@ def protobuf(fields, others=""):
 
 @pytest.fixture
 async def deliver(cluster, registry, tmp_path):
-    """Write a record with a new version of the schema, run a new task, and return the folder's rows."""
+    """Write a record with a new version of the schema, run a new task, and return the folder's rows.
+
+    With `stop`, the task must fail with these words, and the folder is written again, as it advises.
+    """
     topic = await cluster.topic(partitions=1)
 
-    async def deliver(schema, kind, value, **config):
+    async def deliver(schema, kind, value, stop="", **config):
         data = await asyncio.to_thread(sales.encoded, registry, schema, json.dumps(value), kind)
         async with Producer(cluster.bootstrap) as producer:
             await producer.send(topic, data)
         config |= {"url": str(tmp_path), "schema_registry": registry.url}
-        await testing.run_once(
-            cluster.bootstrap, {"name": topic, "connector": "objects", "topics": [topic], "config": config}
-        )
+        definition = {"name": topic, "connector": "objects", "topics": [topic], "config": config}
+        if stop:
+            with pytest.raises(Refused, match=f"{stop}.*empty its tables or folders"):
+                await testing.run_once(cluster.bootstrap, definition)
+            for each in list(tmp_path.rglob("*.parquet")):
+                each.unlink()
+            await testing.delete(cluster.bootstrap, definition)
+        await testing.run_once(cluster.bootstrap, definition)
         return duckdb.sql(f"from read_parquet('{tmp_path}/**/*.parquet', union_by_name = true)").order(
             "_offset"
         )
@@ -77,3 +85,39 @@ async def test_a_reused_protobuf_number_is_no_rename(deliver):
     await deliver(protobuf("int64 id = 1;"), "PROTOBUF", {"id": 2})
     rows = await deliver(protobuf("int64 id = 1; int64 tax = 2;"), "PROTOBUF", {"id": 3, "tax": 7})
     assert rows.select("discount, tax").fetchall() == [(5, None), (None, None), (None, 7)]
+
+
+def record(name, *fields):
+    """Each field is its name and its aliases, as one letter each."""
+    declared = [{"name": it[0], "aliases": list(it[1:]), "type": "long", "default": 0} for it in fields]
+    return {"type": "record", "name": name, "fields": declared}
+
+
+@pytest.mark.parametrize("place", ["top", "member", "array", "map"])
+async def test_a_rewritten_folder_keeps_a_renamed_field_apart_from_the_one_that_takes_its_name(
+    deliver, place
+):
+    async def send(fields, value, stop=""):
+        inner = record("Part", *fields)
+        kind, outer = {
+            "array": ({"type": "array", "items": inner}, [value]),
+            "map": ({"type": "map", "values": inner}, {"k": value}),
+        }.get(place, (inner, value))
+        whole = {"type": "record", "name": "Sale", "fields": [{"name": "m", "type": kind}]}
+        schema, value = (inner, value) if place == "top" else (whole, {"m": outer})
+        return await deliver(schema, "AVRO", value, stop)
+
+    await send(["a"], {"a": 1})
+    await send(["ba"], {"b": 2})
+    await send(["b", "a"], {"b": 3, "a": 100}, stop="would share the column")
+    rows = await send(["cb", "a"], {"c": 4, "a": 200})
+    at = {"top": "", "member": "m.", "array": "m[1].", "map": "m['k']."}[place]
+    assert rows.select(f"{at}b, {at}a").fetchall() == [(1, 0), (2, 0), (3, 100), (4, 200)]
+
+
+async def test_a_rewritten_folder_has_the_last_names_of_fields_that_have_swapped_them(deliver):
+    await deliver(record("Sale", "a", "b"), "AVRO", {"a": 1, "b": 10})
+    await deliver(record("Sale", "a", "cb"), "AVRO", {"a": 2, "c": 20})
+    await deliver(record("Sale", "ba", "c"), "AVRO", {"b": 3, "c": 30}, "would share the column")
+    rows = await deliver(record("Sale", "b", "ac"), "AVRO", {"b": 4, "a": 40})
+    assert rows.select("b, c").fetchall() == [(1, 10), (2, 20), (3, 30), (4, 40)]

@@ -10,8 +10,12 @@ import psycopg
 def follow(copy, error):
     """Return the name of the remedy, or None if the error has none that can be applied.
 
-    Of several, it takes a new column first. One column for values of two meanings has no right sum.
+    If a name has passed to another field, it writes the copy again. Otherwise it takes a new column first,
+    because one column for values of two meanings has no right sum.
     """
+    if re.search(r"(other's earlier name|has taken that name)\..*empty its tables or folders", error):
+        copy.start_over()
+        return "write it again"
     return _alter_table(copy, error) or _move_files(error) or _change_definition(copy, error)
 
 

@@ -1,19 +1,23 @@
 """The two sinks of a history, and the comparison of what they have written with its source."""
 
+import asyncio
 import itertools
 import re
 from collections import Counter
+from pathlib import Path
 
 import duckdb
 import psycopg
 
+from streamkeep.connect import testing
 from tests.trials.schema_histories.figures import DUCKDB, POSTGRESQL, are_equal, column_at, figures_in
 
 _QUERY_ERRORS = (duckdb.Error, psycopg.Error)
 
 
 class Copy:
-    def __init__(self, history, connector, config):
+    def __init__(self, history, world, connector, config):
+        self._bootstrap = world.cluster.bootstrap
         self.history = history
         self.definition = {
             "name": f"{history.name}-{self.kind}",
@@ -23,6 +27,10 @@ class Copy:
         }
         self.new_names = {}
         """The names that advice has given to fields."""
+
+    def start_over(self):
+        self._empty()
+        asyncio.run(testing.delete(self._bootstrap, self.definition))
 
     def differences(self):
         """Return what a query of the copy answers otherwise than one of the source."""
@@ -101,7 +109,11 @@ class Lake(Copy):
         self._is_by_day = is_by_day
         time = ".".join(each.name for each in history.time_path)
         paths = {"partition_by": [f"day({time})"]} if is_by_day else {}
-        super().__init__(history, "objects", {"url": str(world.folder / history.name), **paths})
+        super().__init__(history, world, "objects", {"url": str(world.folder / history.name), **paths})
+
+    def _empty(self):
+        for each in list(Path(self.definition["config"]["url"]).rglob("*.parquet")):
+            each.unlink()
 
     def _open(self):
         """Read the folder as the guide does. Of a table whose rows change, take each key's last record."""
@@ -130,7 +142,10 @@ class Table(Copy):
     def __init__(self, history, world):
         self.connection, self.table = world.warehouse_connection, history.name
         config = {"url": world.warehouse.url, "table": "{table}", "auto_create": True, "key": ["id"]}
-        super().__init__(history, "sql", config)
+        super().__init__(history, world, "sql", config)
+
+    def _empty(self):
+        self.connection.execute(f"truncate {self.table}")
 
     def _open(self):
         self._columns = {

@@ -7,9 +7,11 @@ union that could hold a value, and do not tell which one that was.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from copy import deepcopy
 from dataclasses import replace
 from functools import partial, reduce
+from itertools import pairwise
 from typing import Any, NoReturn
 
 from streamkeep._schema_formats.avro.resolution import reading_branch
@@ -175,6 +177,47 @@ def _widened_branch(written: list[Type], branch: Type, made: dict[tuple[Type, Ty
     if branch.name or not written:  # A union can have each name only once.
         return [reduce(lambda wider, each: widened(each, wider, made), written, branch)]
     return list(dict.fromkeys(widened(each, branch, made) for each in written))
+
+
+def with_last_names(writer: Type, later: Sequence[Type]) -> Type:
+    """Return `writer`, in which fields have the names that the later versions have given them step by step.
+
+    The last version alone may lack an alias, or have another field under a renamed one's name.
+    """
+    names: dict[Type, dict[str, str]] = {}
+    pending = [(writer, later)]
+    for kind, versions in pending:
+        for branch in _branches(kind):
+            readers = [found for each in versions if (found := reading_branch(each, branch))]
+            if branch.members:
+                pending.append((branch.members[0], [each.members[0] for each in readers]))
+            elif readers and branch not in names:
+                successors, direct = _successors(branch, readers), _targets(branch, readers[-1])
+                pending += ((branch.fields[name].type, [it.type for it in own]) for name, own in successors)
+                names[branch] = {
+                    name: own[-1].name
+                    for name, own in successors
+                    if own[-1].name != direct.get(name, branch.fields[name]).name
+                }
+    if not any(names.values()):
+        return writer
+    writer, names = deepcopy((writer, names))
+    for record, new in names.items():
+        fields = [replace(it, name=new.get(name, name)) for name, it in record.fields.items()]
+        if len({each.name for each in fields}) == len(fields):  # A dropped field may still have the name.
+            record.fields = {each.name: each for each in fields}
+    return writer
+
+
+def _successors(record: Type, readers: Sequence[Type]) -> list[tuple[str, list[Field]]]:
+    """Return each of a record's fields that later versions have, with its declarations in them."""
+    found: dict[str, list[Field]] = {name: [] for name in record.fields}
+    for previous, reader in pairwise([record, *readers]):
+        targets = reader.fields | _targets(previous, reader)
+        for name, own in found.items():
+            if target := targets.get(own[-1].name if own else name):
+                own.append(target)
+    return [(name, own) for name, own in found.items() if own]
 
 
 def field_changes(writer: Type, reader: Type) -> FieldChanges:

@@ -308,7 +308,7 @@ class RegistrySerializer:
         own, known, newest = self._compile_for_reading(schema_id, schema), dict(history.newest), None
         try:
             if (version := history.newer_than(schema_id)) and version.schema.type == schema.type:
-                newest = self._newest_format(own, version.id, history.between(schema_id, version))
+                own, newest = self._paired_formats(own, version.id, history.between(schema_id, version))
         except SchemaRegistryUnavailableError:
             raise
         except SchemaRegistryError as error:
@@ -318,17 +318,18 @@ class RegistrySerializer:
                 self._decoders = {}  # They lead to a version that is no longer the newest.
         return history.reader(schema_id, own, newest)
 
-    def _newest_format(self, own: Any, newest_id: int, ids_between: Iterable[int]) -> Any:
+    def _paired_formats(self, own: Any, newest_id: int, ids_between: Iterable[int]) -> tuple[Any, Any]:
+        """Return a format and the newest, so that each field is read as the one that it has become."""
+
         def fetch(schema_id: int) -> Schema:
             return _readable(partial(self._client.by_id, schema_id))
 
-        newest = self._compile_for_reading(newest_id, fetch(newest_id))
-        if not isinstance(newest, DescriptorFormat):
-            return newest
+        newest = self._compile_for_reading(newest_id, last := fetch(newest_id))
         schemas = ((each, fetch(each)) for each in ids_between)
-        return newest.for_data_of(
-            own, (self._compile_for_reading(*each) for each in schemas if each[1].type == "PROTOBUF")
-        )
+        between = (self._compile_for_reading(*each) for each in schemas if each[1].type == last.type)
+        if isinstance(newest, DescriptorFormat):
+            return own, newest.for_data_of(own, between)
+        return own.renamed_by([*between, newest]), newest
 
     def _compile_for_reading(self, schema_id: int, schema: Schema) -> Any:
         reader = self._format if isinstance(self._format, AvroFormat) else None

@@ -102,6 +102,7 @@ class _Flush:
         self._rows = Rows(
             self._folder if layout.keeps_names(records) else None,
             layout.declared,
+            sink=sink,
             metadata=layout.metadata,
             decimals=JsonDecimals(self._folder, layout.declared)
             if layout.has_json_decimals(records)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
+from streamkeep.connect.errors import rewrite_advice
 from streamkeep.datatypes.declarations import ANY, ColumnType, struct_type
 from streamkeep.datatypes.field_changes import FieldChanges, FieldPath
 from streamkeep.datatypes.inference import type_of
@@ -27,7 +28,10 @@ class Renaming:
     The fields that it meets are noted in `folder`. It raises Refused if two would share a column.
     """
 
-    def __init__(self, folder: FolderColumns, published: ColumnType | None, changes: FieldChanges) -> None:
+    def __init__(
+        self, folder: FolderColumns, published: ColumnType | None, changes: FieldChanges, sink: str
+    ) -> None:
+        self._sink = sink
         self._folder = folder
         self._changes = changes
         self._published = published
@@ -58,7 +62,9 @@ class Renaming:
         if not self._steps:
             return fields
         if len(renamed := _renamed_object(fields, self._steps)) < len(fields):
-            _check_distinct({it: self._steps[it].column if it in self._steps else it for it in fields}, ())
+            self._check_distinct(
+                {it: self._steps[it].column if it in self._steps else it for it in fields}, ()
+            )
         return renamed
 
     def _plan(self, types: Mapping[str, ColumnType], path: FieldPath, parent: FieldPath) -> dict[str, _Step]:
@@ -73,7 +79,7 @@ class Renaming:
 
     def _columns(self, names: Mapping[str, object], path: FieldPath, parent: FieldPath) -> dict[str, str]:
         known, columns = self._folder.names, {}
-        aliases = {name: self._aliases(path, name) for name in names}
+        aliases = {name: self._aliases(path, name, names) for name in names}
         for name in names:
             earlier = [known.get((*parent, each)) for each in (name, *aliases[name])]
             if earlier[0] is None and (later := self._folder.aliases.get((*parent, name))) not in names:
@@ -81,20 +87,44 @@ class Renaming:
             columns[name] = next((each for each in earlier if each is not None), name)
         if self._changes.is_final:
             _check_unchanged(columns, path)
-        _check_distinct(columns, path)
+        self._check_distinct(columns, path)
         for name, column in columns.items():
             known[*parent, name] = column
             for alias in aliases[name]:
                 self._folder.aliases.setdefault((*parent, alias), column)
         return columns
 
-    def _aliases(self, path: FieldPath, name: str) -> Sequence[str]:
+    def _aliases(self, path: FieldPath, name: str, siblings: Container[str]) -> Sequence[str]:
+        """A name that a sibling has now comes last, and counts only if this field has had it before."""
         changes = self._changes
         if changes.wrapper and path[:1] == (changes.wrapper,):
             path = path[1:]
         if not path:
-            return changes.aliases.get(name, ())
-        return changes.nested_aliases((*path, name)) if changes.nested_aliases else ()
+            others = changes.aliases.get(name, ())
+        else:
+            others = changes.nested_aliases((*path, name)) if changes.nested_aliases else ()
+        earlier = changes.earlier_names((*path, name)) if changes.earlier_names else others
+        taken = [each for each in others if each in siblings and each in earlier]
+        return [each for each in others if each not in siblings] + taken
+
+    def _check_distinct(self, columns: dict[str, str], path: FieldPath) -> None:
+        owners: dict[str, str] = {}
+        for name, column in columns.items():
+            if (other := owners.setdefault(column, name)) != name:
+                # The field that has the column's own name is the newcomer.
+                top = (*path, other if other == column else name)[0]
+                fields = " = ".join(json.dumps(each, ensure_ascii=False) for each in (top, f"{top}_2"))
+                new_column = f"in a new column, with a `rename` transform that has `fields = {{ {fields} }}`"
+                advice = f"Continue {new_column}"
+                if self._changes.nested_aliases:  # Old records are read with the newest names.
+                    advice = (
+                        f"To give each all its values, {rewrite_advice(self._sink)}. Otherwise continue "
+                        f"{new_column}, and query the earlier values of {top!r} in its old column"
+                    )
+                raise Refused(
+                    f"the fields {_dotted(path, other)} and {_dotted(path, name)} would share the column "
+                    f"{column!r}, because one has the other's earlier name. {advice}"
+                )
 
 
 def _check_unchanged(columns: dict[str, str], path: FieldPath) -> None:
@@ -105,20 +135,6 @@ def _check_unchanged(columns: dict[str, str], path: FieldPath) -> None:
                 f"the field {_dotted(path, name)} was renamed from {column!r}, which the folder has, and a "
                 f"custom transform may know only that name. Make the transform rename {name!r} to {column!r} "
                 "before anything else"
-            )
-
-
-def _check_distinct(columns: dict[str, str], path: FieldPath) -> None:
-    owners: dict[str, str] = {}
-    for name, column in columns.items():
-        if (other := owners.setdefault(column, name)) != name:
-            # The field that has the column's own name is the newcomer.
-            top = (*path, other if other == column else name)[0]
-            fields = " = ".join(json.dumps(each, ensure_ascii=False) for each in (top, f"{top}_2"))
-            raise Refused(
-                f"the fields {_dotted(path, other)} and {_dotted(path, name)} would share the column "
-                f"{column!r}, because one has the other's earlier name. Continue in a new column, with a "
-                f"`rename` transform that has `fields = {{ {fields} }}`"
             )
 
 

@@ -55,6 +55,7 @@ class Rows:
         folder: FolderColumns | None,
         declared: Collection[str],
         *,
+        sink: str,
         metadata: bool,
         decimals: JsonDecimals | None = None,
     ) -> None:
@@ -62,6 +63,7 @@ class Rows:
         """The columns that are added to the records' fields."""
         self._folder = folder
         self._declared = declared
+        self._sink = sink
         self._decimals = decimals
         self._takes_tombstones = metadata
         self._renamings: dict[object, Renaming] = {}
@@ -110,7 +112,7 @@ class Rows:
             published = published_types(record.headers)
             if published and (table := table_of(record)):
                 follow_table(self._folder, table, published.members, self._declared)
-            self._renamings[key] = Renaming(self._folder, published, changes_of(record))
+            self._renamings[key] = Renaming(self._folder, published, changes_of(record), self._sink)
         return self._renamings[key]
 
     @property
