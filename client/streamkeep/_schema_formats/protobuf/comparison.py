@@ -16,14 +16,6 @@ _WIRE_GROUPS = (
     {"fixed32", "sfixed32"},
     {"fixed64", "sfixed64"},
 )
-WIDENINGS = {
-    "bool": ("int32", "int64", "uint32", "uint64"),
-    "enum": ("int32", "int64"),
-    "int32": ("int64",),
-    "uint32": ("int64", "uint64"),
-    "sint32": ("sint64",),
-    "string": ("bytes",),
-}
 _NEVER_PACKED = ("string", "bytes", "message", "group")
 
 
@@ -96,8 +88,6 @@ class _Comparer:
                 self._refuse(path, change)
         elif read.is_required and _may_drop_value(read, written):
             self._refuse(path, f"the required field {read.name} may get a value that the reader's enum lacks")
-        elif read_kind != written_kind and read_kind not in WIDENINGS.get(written_kind, ()):
-            self._found.warnings.append(Problem(path, f"{change}, so not every value fits"))
 
     def _label(self, read: Any, written: Any, path: str) -> None:
         if read.is_repeated == written.is_repeated:
@@ -105,8 +95,6 @@ class _Comparer:
         change = f"the field {read.name} is repeated only in the {'reader' if read.is_repeated else 'writer'}"
         if kind_of(written) not in _NEVER_PACKED:
             self._refuse(path, f"{change}, and repeated numbers are encoded differently")
-        elif written.is_repeated:
-            self._found.warnings.append(Problem(path, f"{change}, so only one of its values is read"))
 
     def _merged_oneofs(self, reader: Any, writers: dict[int, Any]) -> None:
         """A reader keeps one field of a oneof, so the writer must never set two of them."""

@@ -8,7 +8,16 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto
 
 from streamkeep._schema_formats.meanings import Meanings, Slot
-from streamkeep._schema_formats.protobuf.comparison import WIDENINGS, describe_type, kind_of, messages_of
+from streamkeep._schema_formats.protobuf.comparison import describe_type, kind_of, messages_of
+
+_WIDENINGS = {
+    "bool": ("int32", "int64", "uint32", "uint64"),
+    "enum": ("int32", "int64"),
+    "int32": ("int64",),
+    "uint32": ("int64", "uint64"),
+    "sint32": ("sint64",),
+    "string": ("bytes",),
+}
 
 
 def meanings_of(file: Any) -> Meanings:
@@ -52,7 +61,7 @@ def types_in(file: Any) -> tuple[list[Any], list[Any]]:
 def _type_slots(field: Any, key: str, label: str) -> Iterator[Slot]:
     """The wire lets many types read each other's values, but cuts off or reinterprets what does not fit."""
     kind = kind_of(field)
-    kinds = [kind, *(narrow for narrow, wider in WIDENINGS.items() if kind in wider)]
+    kinds = [kind, *(narrow for narrow, wider in _WIDENINGS.items() if kind in wider)]
     labels = ("repeated ", "") if field.is_repeated else ("",)
     own, *narrower = (f"{prefix}{each}" for prefix in labels for each in kinds)
     advice = "add a field with another name and number instead"
