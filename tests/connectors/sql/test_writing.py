@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamkeep.connect import Context, Partition, Range, Record, Unavailable, testing
+from streamkeep.connect import Context, Partition, Range, Record, Refused, Unavailable, testing
 from streamkeep.connect.connectors.sql.sink import Sql
 from tests.connectors.sql.delivery import ITEMS
 
@@ -86,13 +86,21 @@ async def test_tables_and_columns_are_created_under_any_name(delivery, target):
     assert delivery.rows() == [(1, 1.5, True, "a", None), (2, 2, None, None, "'; --")]
 
 
-async def test_insert_mode_appends_once_and_delete_removes_only_the_offsets(delivery, target):
+async def test_insert_mode_appends_once_even_after_a_reset(delivery, target):
     delivery.config.update(auto_create=True, mode="insert")
     await delivery.run((1, {"n": 1}), (1, {"n": 1}), (1, None))
     await delivery.run()
     assert target.sql("select next_offset from streamkeep_offsets") == [(3,)]
     await testing.delete(delivery.cluster.bootstrap, delivery.definition)
-    assert (delivery.rows(), target.sql("select * from streamkeep_offsets")) == ([(1,), (1,)], [])
+    with pytest.raises(Refused, match="empty the table items"):
+        await delivery.run()
+    assert delivery.rows() == [(1,), (1,)]
+    target.sql("delete from items")
+    await delivery.run()
+    assert (delivery.rows(), target.sql("select next_offset from streamkeep_offsets")) == (
+        [(1,), (1,)],
+        [(3,)],
+    )
 
 
 async def test_a_writer_that_was_cut_off_cannot_put_old_rows_over_new_ones(target):
@@ -110,3 +118,11 @@ async def test_a_writer_that_was_cut_off_cannot_put_old_rows_over_new_ones(targe
     for sink in (cut_off, successor):
         await sink.close()
     assert target.sql("select name from items") == [("new",)]
+
+
+@pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+async def test_money_is_not_rounded(delivery, target):
+    target.sql("create table items (id int primary key, price money)")
+    await delivery.run((1, {"id": 1, "price": "$1,234.50"}), (2, {"id": 2, "price": 0.25}))
+    with pytest.raises(Exception, match="would round the value in column 'price'"):
+        await delivery.run((3, {"id": 3, "price": 0.125}))

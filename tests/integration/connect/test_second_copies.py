@@ -12,7 +12,7 @@ from streamkeep import Admin, Producer
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.http.sink import HttpSink
 from streamkeep.connect.connectors.sql.sink import Sql
-from streamkeep.connect.testing import run_once
+from streamkeep.connect.testing import delete, run_once
 from tests.integration.connect.web_server import WebServer
 
 FIRST, SECOND = "0/1", "0/2 column tax was added with values"
@@ -147,6 +147,25 @@ async def test_a_new_file_sink_stops_before_it_repeats_a_folders_records(pipelin
         pipeline.files()[0].unlink()
     else:
         pipeline.config["on_second_copy"] = "append"
+    await pipeline.run()
+    assert pipeline.ids() == ([1, 2, 3] if remedy == "empty" else [1, 2, 1, 2, 3])
+
+
+@pytest.mark.parametrize("remedy", ["empty", "append"])
+async def test_a_reset_sql_sink_stops_before_it_inserts_its_rows_again(pipeline, cluster, remedy):
+    await pipeline.define("sql").send(1, 2, op="c")
+    await pipeline.run()
+    for _ in range(2):
+        await delete(cluster.bootstrap, pipeline.definition)
+        with pytest.raises(Refused, match="empty the table sales"):
+            await pipeline.run()
+    if remedy == "empty":
+        pipeline.sql("delete from sales")
+    else:
+        pipeline.config["on_second_copy"] = "append"
+    await pipeline.run()
+    pipeline.config.pop("on_second_copy", None)
+    await pipeline.send(3, op="c")
     await pipeline.run()
     assert pipeline.ids() == ([1, 2, 3] if remedy == "empty" else [1, 2, 1, 2, 3])
 

@@ -37,10 +37,13 @@ def row(value, headers=()):
         (DOUBLE, b"9007199254740993"),
         (DOUBLE, THIRD),
         (SECONDS, b'"2024-03-25T23:59:59.7Z"'),
+        (SECONDS, b"1711360800700"),
+        (SECONDS, b'[1711360800000,"1711360800700"]'),
+        ((*SECONDS, "seconds"), b"1711360800.7"),
     ],
 )
 def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, value):
-    records = [row(b"1"), row(value), row(b"null"), row(value)]
+    records = [row(b"0"), row(value), row(b"null"), row(value)]
     with pytest.raises(Rejected, match="column 'v'") as error:
         check(kind, *records, rounded_columns=["other"])
     assert error.value.indexes == (1, 3)
@@ -57,6 +60,8 @@ def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, 
         (FLOAT, row(b"0.10000000149011612")),
         (DOUBLE, row(THIRD, [(HINTS_HEADER, b"V=decimal")])),
         (TIMESTAMP, row(NANOSECONDS)),
+        (SECONDS, row(b"1711360800000")),
+        ((*SECONDS, "seconds"), row(b"1711360801")),
     ],
 )
 def test_the_noise_of_floats_quotients_and_clocks_is_no_loss(kind, record):

@@ -84,7 +84,7 @@ def typed(
     return column._replace(
         convert=converters.get(declared.type, column.convert),
         is_required=column.is_required and not declared.is_auto_increment,
-        rounds=_rounding(declared),
+        rounds=_rounding(declared, format_of(settings.time_format, declared.name)),
     )
 
 
@@ -165,9 +165,9 @@ def _time_in(zone: datetime.tzinfo, time_format: str | None, value: bytes) -> da
     return read_instant(text_of(value), time_format).astimezone(zone).replace(tzinfo=None)
 
 
-def _rounding(declared: Declaration) -> Rounds | None:
+def _rounding(declared: Declaration, time_format: str | None) -> Rounds | None:
     if declared.type in _TIME_TYPES:
-        return time_rounding(declared.second_digits)
+        return time_rounding(declared.second_digits, time_format)
     if declared.type == "decimal":
         return partial(exceeds_scale, declared.scale)
     return {"float": exceeds_float, "double": exceeds_double}.get(declared.type)

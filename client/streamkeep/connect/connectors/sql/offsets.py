@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection, Container
 
 import sqlalchemy as sa
 
 from streamkeep.connect import Context, Partition, Range, Refused, Unavailable
+
+_RESET = "reset:"
+"""Precedes the former id of a connector whose inserted rows may still be in their tables."""
 
 
 class OffsetTable:
@@ -89,9 +92,25 @@ class OffsetTable:
                 f"another writer has moved the stored offset of {topic}-{number} from {span.start}"
             )
 
-    def delete(self, connection: sa.Connection) -> None:
+    def delete(self, connection: sa.Connection, *, leaves_marks: bool) -> None:
+        """With `leaves_marks`, the partitions from which the connector has written remain for `marks`."""
         if sa.inspect(connection).has_table(self.table.name, self.table.schema):
-            connection.execute(self.table.delete().filter_by(connector_id=self._context.id))
+            own = self.table.c.connector_id == self._context.id
+            if leaves_marks:
+                written = self.table.update().where(own, self.table.c.next_offset > 0)
+                connection.execute(written.values(connector_id=_RESET + self._context.id, next_offset=0))
+            connection.execute(self.table.delete().where(own))
+
+    def marks(self, connection: sa.Connection) -> dict[str, str]:
+        """Return the topics, by id, from which the connector had inserted rows before it was reset."""
+        rows = connection.execute(self.table.select().where(self._is_mark()))
+        return {row.topic_id: row.topic for row in rows}
+
+    def delete_marks(self, connection: sa.Connection, topic_ids: Collection[str]) -> None:
+        connection.execute(self.table.delete().where(self._is_mark(), self.table.c.topic_id.in_(topic_ids)))
+
+    def _is_mark(self) -> sa.ColumnElement[bool]:
+        return (self.table.c.connector == self._context.name) & self.table.c.connector_id.startswith(_RESET)
 
     def _key(self, partition: Partition) -> dict[str, object]:
         return {

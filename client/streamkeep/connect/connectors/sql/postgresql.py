@@ -27,7 +27,7 @@ from streamkeep.connect.connectors.sql.literals import (
 )
 from streamkeep.connect.connectors.sql.misfits import guarded
 from streamkeep.connect.connectors.sql.new_columns import MADE_FOR, postgresql_type
-from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
+from streamkeep.connect.connectors.sql.rounding import Rounds, exceeds_scale, postgresql_rounding
 from streamkeep.connect.connectors.sql.rows import (
     NULL,
     Column,
@@ -208,7 +208,7 @@ class PostgresDialect(Dialect):
                 required,
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
-                postgresql_rounding(outputs[-1], modifier),
+                self._rounding(outputs[-1], modifier, format_of(self._time_formats, column)),
                 holds=_HOLDS.get(outputs[0]),
                 has_default=has_default,
                 made_for=(note.removeprefix(_OWN_COLUMN), kind) if note.startswith(_OWN_COLUMN) else (),
@@ -460,6 +460,11 @@ class PostgresDialect(Dialect):
             return partial(time_of_day_literal, keeps_offset=output == "timetz_out")
         others: dict[str, Converter] = {"json_out": bytes.decode, "jsonb_out": bytes.decode}
         return interval_literal if output == "interval_out" else others.get(output, text_of)
+
+    def _rounding(self, output: str, modifier: int, time_format: str | None) -> Rounds | None:
+        if output == "cash_out":  # `lc_monetary` sets its places.
+            return partial(exceeds_scale, int(*self._texts("select scale(1::money::numeric)::text")))
+        return postgresql_rounding(output, modifier, time_format)
 
     def _qualified(self, name: str) -> str:
         return f"{quote(self._schema)}.{quote(name)}" if self._schema else quote(name)

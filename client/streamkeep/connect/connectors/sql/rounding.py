@@ -6,6 +6,7 @@ import json
 import re
 from array import array
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 
@@ -14,11 +15,14 @@ from streamkeep.connect.connectors.sql.rows import NULL, Entry, Fields, NeedsAlt
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import are_rows
 from streamkeep.datatypes.declarations import hinted_types
+from streamkeep.datatypes.times import read_time
+from streamkeep_common.settings.moments import TimeError
 
 Rounds = Callable[[bytes], bool]
 """Takes the JSON of a value, or of an array of values."""
 
 _NUMBER = re.compile(rb"\d*\.?\d+(?:[eE][-+]?\d{1,4})?")
+_SCALAR = re.compile(rb'"[^"]*"|[-\d][-+.\deE]*')
 _TIME_OUTPUTS = ("time_out", "timetz_out", "timestamp_out", "timestamptz_out")
 _MICROSECOND_DIGITS = 6
 _FLOAT_DIGITS = 9
@@ -74,19 +78,31 @@ def _without_noise(value: bytes, record: Record) -> bytes:
     return _NUMBER.sub(shortened, _BEYOND_MICROSECONDS.sub(b"", value))
 
 
-def postgresql_rounding(output: str, modifier: int) -> Rounds | None:
+def postgresql_rounding(output: str, modifier: int, time_format: str | None = None) -> Rounds | None:
     """Return the test for a PostgreSQL type, given its output function and its `atttypmod`."""
     if output == "numeric_out" and modifier >= 0:
         scale = ((modifier - 4) & 0x7FF ^ 0x400) - 0x400  # The lowest eleven bits, with a sign.
         return partial(exceeds_scale, scale)
     if output in _TIME_OUTPUTS:
-        return time_rounding(modifier if modifier >= 0 else _MICROSECOND_DIGITS)
+        return time_rounding(modifier if modifier >= 0 else _MICROSECOND_DIGITS, time_format)
     return {"float4out": exceeds_float, "float8out": exceeds_double}.get(output)
 
 
-def time_rounding(second_digits: int) -> Rounds:
+def time_rounding(second_digits: int, time_format: str | None) -> Rounds:
     excess = re.compile(rb":\d\d[.,]\d{%d}0*[1-9]" % second_digits)
-    return lambda value: excess.search(value) is not None
+
+    def rounds(value: bytes) -> bool:
+        if second_digits < _MICROSECOND_DIGITS and (time_format or b":" not in value):
+            value = _SCALAR.sub(partial(_as_iso, time_format), value)
+        return excess.search(value) is not None
+
+    return rounds
+
+
+def _as_iso(time_format: str | None, found: re.Match[bytes]) -> bytes:
+    with suppress(TimeError):  # The column's converter judges other values.
+        return read_time(found[0].strip(b'"').decode(), time_format).isoformat().encode()
+    return found[0]
 
 
 def exceeds_scale(scale: int, value: bytes) -> bool:

@@ -142,8 +142,31 @@ class Writer:
                 self._offsets.refuse_namesake(connection, partition)
             offset = self._offsets.read(connection, partition)
         if offset:
-            self._begun.add(self._settings.table_of(self._context.routed(partition.topic)))
+            self._begun.add(self._table_of(partition.topic))
+        elif self._settings.mode == "insert":
+            self._check_reset(partition)
         return offset
+
+    def _table_of(self, topic: str) -> str:
+        return self._settings.table_of(self._context.routed(topic))
+
+    def _check_reset(self, partition: Partition) -> None:
+        """Raise Refused if the table may still have the rows that the sink inserted before it was reset."""
+        name = self._table_of(partition.topic)
+        # The table is read first, because another task deletes the marks before it inserts a row.
+        has_rows = self._settings.on_second_copy == "stop" and self.has_rows(name)
+        with self._engine.begin() as connection:
+            marks = self._offsets.marks(connection).items()
+            topic_ids = [topic_id for topic_id, topic in marks if self._table_of(topic) == name]
+            if topic_ids and not has_rows:
+                self._offsets.delete_marks(connection, topic_ids)
+            elif partition.topic_id in topic_ids:
+                raise Refused(
+                    f"the sink was reset, and would insert its rows from {partition.topic} again. To replace "
+                    f"them, empty the table {name}, provided that the sink's topics still have all its rows. "
+                    'If you have deleted them, or repeats are harmless, set `on_second_copy = "append"` for '
+                    "one run"
+                )
 
     def open_reader(self, name: str) -> TableReader | None:
         """Open a reader of the table for `verify`, which the caller must close. Return None if `auto_create`
@@ -179,7 +202,7 @@ class Writer:
 
     def delete_offsets(self) -> None:
         with self._engine.begin() as connection:
-            self._offsets.delete(connection)
+            self._offsets.delete(connection, leaves_marks=self._settings.mode == "insert")
 
     def write(self, span: Range, records: Sequence[Record]) -> None:
         topics = {record.topic for record in records}
