@@ -65,7 +65,7 @@ async def survey(cluster: Cluster, topics: Sequence[TopicInfo], *, only_named: b
     visible = [each for each in readers if not each.is_hidden]
     read = {each.policy.topic for each in visible}
     await _add_logs(cluster, visible, [each for each in topics if each.name in read])
-    await _confirm_losses(cluster, [each for each in visible if each.kind == "group" and each.missed()])
+    await _confirm_losses(cluster, visible)
     for each in visible:
         each.begin_searches()
     searches = [search for each in visible for search in each.searches()]
@@ -191,8 +191,9 @@ async def _add_logs(cluster: Cluster, readers: Sequence[Reader], topics: Sequenc
             logs[name.topic][name] = log._replace(end=min(log.end, end.offset))
 
 
-async def _confirm_losses(cluster: Cluster, groups: Sequence[Reader]) -> None:
+async def _confirm_losses(cluster: Cluster, readers: Sequence[Reader]) -> None:
     """Ask for the offsets again: Streams deletes what it has committed, and may have done both meanwhile."""
+    groups = [each for each in readers if each.kind == "group" and each.missed()]
     if not groups:
         return
     commits = (await cluster.admin.list_group_offsets(sorted({each.name for each in groups}))).succeeded
