@@ -199,8 +199,11 @@ def with_last_names(writer: Type, later: Sequence[Type]) -> Type:
                     for name, own in successors
                     if own[-1].name != direct.get(name, branch.fields[name]).name
                 }
-    if not any(names.values()):
-        return writer
+    return _with_names(writer, names) if any(names.values()) else writer
+
+
+def _with_names(writer: Type, names: dict[Type, dict[str, str]]) -> Type:
+    """Return a copy of a type, given the new names of fields in each of its records."""
     writer, names = deepcopy((writer, names))
     for record, new in names.items():
         fields = [replace(it, name=new.get(name, name)) for name, it in record.fields.items()]
