@@ -9,18 +9,24 @@ import pytest
 from streamkeep import Producer
 from streamkeep.connect import Refused
 
-pytestmark = pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
+on_both = pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
 
 
-async def capture(delivery, **row):
+def add_as_advised(target, error):
+    for statement in re.findall("(?:ALTER TABLE|COMMENT ON) .*?;", str(error.value)):
+        target.sql(statement)
+
+
+async def capture(delivery, kind="integer", **row):
     delivery.config |= {"auto_create": True, "key": ["id"]}
-    types = ",".join(f"{name}=integer" for name in ("id", *row))
+    types = ",".join(["id=integer", *(f"{name}={kind}" for name in row)])
     headers = {"op": "u", "lsn": "0/1", "source": "shop/public.items", "streamkeep.types": types}
     sent = {name: value for name, value in row.items() if value is not ...}
     async with Producer(delivery.cluster.bootstrap) as producer:
         await producer.send(delivery.topic, json.dumps({"id": 1, **sent}).encode(), key=b"1", headers=headers)
 
 
+@on_both
 @pytest.mark.parametrize("keeps_name", [False, True])
 async def test_a_rename_stops_the_sink_until_its_advice_is_followed(delivery, target, keeps_name):
     await capture(delivery, total=5)
@@ -33,11 +39,25 @@ async def test_a_rename_stops_the_sink_until_its_advice_is_followed(delivery, ta
         fields = tomllib.loads(re.search("`(fields = .*?)`", str(error.value))[1])
         delivery.definition["transform"] = {"type": "rename", **fields}
     else:
-        target.sql(re.search("ALTER TABLE .*?;", str(error.value))[0])
+        add_as_advised(target, error)
     await delivery.run()
     assert delivery.rows() == ([(1, 7)] if keeps_name else [(1, 6, 7)])
 
 
+@pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+async def test_a_column_that_was_added_as_advised_still_notices_another_type(delivery, target):
+    await capture(delivery, total=5)
+    await delivery.run()
+    await capture(delivery, amount=7)
+    with pytest.raises(Refused) as error:
+        await delivery.run()
+    add_as_advised(target, error)
+    await capture(delivery, "text", amount="007")
+    with pytest.raises(Refused, match="'amount' is now of the type"):
+        await delivery.run()
+
+
+@on_both
 async def test_an_added_column_stops_nothing_beside_a_large_value_that_was_not_sent(delivery):
     await capture(delivery, total=5)
     await delivery.run()

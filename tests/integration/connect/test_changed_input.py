@@ -44,6 +44,11 @@ class Copy:
         async with Producer(self.cluster.bootstrap) as producer:
             await producer.send(self.topic, row and json.dumps(row).encode(), key=key, headers=headers)
 
+    def add_columns(self, *names):
+        """The sink leaves that to the user if an earlier column would keep outdated values."""
+        for name in names:
+            self.database.sql(f"alter table people add {name} TEXT")
+
     async def run(self, row=None, **settings):
         if row:
             await self.send(b"%d" % row["id"], row)
@@ -62,14 +67,16 @@ async def test_a_sink_stops_before_it_writes_a_renamed_hidden_column(copy, hidin
     for row in ({"id": 2, "tax": "private", "note": ""}, None):
         with pytest.raises(Refused, match=r"'ssn'.*'tax'"):
             await copy.run(row, transform=hiding)
+    copy.add_columns("tax", "note")
     rows = await copy.run(transform=[*hiding, MASK | {"fields": ["tax"]}])
     assert (len(rows), "private" in str(rows)) == (2, False)
 
 
 @pytest.mark.parametrize("later", [{}, {"age": 5}, {"note": "x"}])
-async def test_a_dropped_column_stops_nothing(copy, caplog, later):
+async def test_a_dropped_column_stops_no_mask(copy, caplog, later):
     mask = MASK | {"unrelated": ["note", "age"]}
     await copy.run({"id": 1, "ssn": "private"}, transform=mask)
+    copy.add_columns(*later)
     assert len(await copy.run({"id": 2} | later, transform=mask)) == 2
     assert "ssn" not in caplog.text
 
@@ -178,7 +185,10 @@ async def test_the_sql_sink_never_drops_renames_or_retypes_a_column(copy):
     columns = "select name, type from pragma_table_info('people')"
     await copy.run({"id": 1, "dropped": "a", "renamed": "b", "retyped": "c", "n": 1})
     before = copy.database.sql(columns)
-    rows = await copy.run({"id": 2, "new_name": "b", "retyped": 7, "n": 2})
+    with pytest.raises(Refused, match="would keep outdated values"):
+        await copy.run({"id": 2, "new_name": "b", "retyped": 7, "n": 2})
+    copy.add_columns("new_name")
+    rows = await copy.run()
     assert rows == [(1, "a", "b", "c", 1, None), (2, None, None, "7", 2, "b")]
     with pytest.raises(Refused, match="column 'n'"):
         await copy.run({"id": 3, "n": "many"})

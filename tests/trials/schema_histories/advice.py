@@ -20,7 +20,7 @@ def follow(copy, error):
 
 
 def _alter_table(copy, error):
-    if statement := re.findall(r"ALTER TABLE [^;]*;", error)[-1:]:
+    if statement := re.findall(r"now run: (.*;)", error) or re.findall(r"ALTER TABLE [^;]*;", error)[-1:]:
         try:
             copy.connection.execute(statement[0])
         except psycopg.Error as failure:

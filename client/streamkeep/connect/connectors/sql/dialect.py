@@ -96,6 +96,10 @@ class Dialect:
     def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
         """Remember for which types the table `name` has got these columns, if the database can."""
 
+    def notes_for(self, name: str, columns: Sequence[sa.Column[Any]]) -> list[str]:  # noqa: ARG002
+        """Return the statements that `note_new_columns` would run."""
+        return []
+
     def reject_changed_types(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> None:
         """Raise Rejected for a record that publishes another type than its column was created for."""
 

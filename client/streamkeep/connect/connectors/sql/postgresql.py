@@ -243,10 +243,15 @@ class PostgresDialect(Dialect):
             return self._cursor.execute(f"select exists({rows})", [path]).fetchone() == (True,)
 
     def note_new_columns(self, name: str, columns: Sequence[sa.Column[Any]]) -> None:
-        for column in columns:
-            if kind := column.info[MADE_FOR]:
-                target = f"{self._qualified(name)}.{quote(column.name)}"
-                self._cursor.execute(f"comment on column {target} is '{_OWN_COLUMN}{kind}'")
+        for statement in self.notes_for(name, columns):
+            self._cursor.execute(statement)
+
+    def notes_for(self, name: str, columns: Sequence[sa.Column[Any]]) -> list[str]:
+        return [
+            f"COMMENT ON COLUMN {self._qualified(name)}.{quote(column.name)} IS '{_OWN_COLUMN}{kind}'"
+            for column in columns
+            if (kind := column.info[MADE_FOR])
+        ]
 
     def reject_changed_types(self, table: Table, entries: Sequence[Entry], records: Sequence[Record]) -> None:
         """The server would often convert such a value without an error, as from a timestamp to a date.

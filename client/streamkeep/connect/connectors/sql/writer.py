@@ -447,13 +447,14 @@ class Writer:
             return False
         dialect.adapt_new_columns(name, columns, key)
         if table and (old := abandoned_column(table, rows, [each.name for each in columns])):
-            new = columns[0].name
+            new, notes = columns[0].name, dialect.notes_for(name, columns)
+            statements = [*_additions(connection, settings.schema, table, columns), *notes]
             raise Refused(
                 f"the captured table has the column {new!r} but not {old!r}, so {old!r} in the table {name} "
                 "would keep outdated values. If it was renamed, you can keep its name with a `rename` "
                 f"transform that has `fields = {{ {json.dumps(new)} = {json.dumps(old)} }}`. Otherwise drop "
                 f"{old!r} once the sink has caught up, unless you fill it yourself, and now run: "
-                + " ".join(f"{each};" for each in _additions(connection, settings.schema, table, columns))
+                + " ".join(f"{each};" for each in statements)
             )
         with without_timeout(connection):
             if table:
