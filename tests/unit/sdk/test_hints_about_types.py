@@ -30,19 +30,25 @@ def test_a_refused_avro_value_names_its_field(field, value, hint):
         AvroFormat(json.dumps(schema), {}).encode(value)
 
 
+def first_key(ids, key, columns):
+    encoder = _Encoder(pa.table({"id": ids, "n": range(len(ids))}), key, None, columns)
+    return encoder.next_chunk().options["keys"][0]
+
+
+@pytest.mark.parametrize(("ids", "key"), [([7.0, None], "id"), ([7.0], ["id", "n"])])
+def test_a_key_column_of_whole_floats_is_refused(ids, key):
+    with pytest.raises(ValueError, match="key column 'id' has whole numbers as floats"):
+        first_key(ids, key, None)
+
+
 @pytest.mark.parametrize(
-    ("ids", "key", "columns", "first", "warnings"),
+    ("ids", "columns", "first"),
     [
-        ([7.0, None] * 10_000, "id", None, b"7.0", 1),
-        ([7.0], ["id", "n"], None, b'{"id":7.0,"n":0}', 1),
-        ([7.0], "id", {"id": "integer"}, b"7", 0),
-        ([7.0], "id", {"id": "double"}, b"7.0", 0),
-        ([7.0, 7.5], "id", None, b"7.0", 0),
-        ([7], "id", None, b"7", 0),
+        ([7.0], {"id": "integer"}, b"7"),
+        ([7.0], {"id": "double"}, b"7.0"),
+        ([7.0, 7.5], None, b"7.0"),
+        ([7], None, b"7"),
     ],
 )
-def test_a_key_column_of_whole_floats_gets_one_warning(caplog, *, ids, key, columns, first, warnings):
-    encoder = _Encoder(pa.table({"id": ids, "n": range(len(ids))}), key, None, columns)
-    chunks = list(iter(encoder.next_chunk, None))
-    assert chunks[0].options["keys"][0] == first
-    assert caplog.text.count("key column 'id'") == warnings
+def test_a_declared_or_unambiguous_key_column_is_accepted(ids, columns, first):
+    assert first_key(ids, "id", columns) == first
