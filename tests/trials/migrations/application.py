@@ -19,6 +19,7 @@ class Application:
         self._numbers = itertools.count(10)
         self._ids = itertools.count(100)
         self._columns = {table: [] for table in TABLES}
+        self.earlier_names = {}
         self._regions = [0, 1]
         self._label = "new"
         self._between_writes = threading.Lock()
@@ -93,6 +94,7 @@ class Application:
         new = self._new_name()
         if name := self._column(table):
             self._columns[table][self._columns[table].index(name)] = new
+            self.earlier_names[new] = name
         return name and f"alter table {table} rename {name} to {new}"
 
     def retype_column(self, table):

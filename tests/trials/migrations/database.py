@@ -11,7 +11,9 @@ import logging
 import random
 import re
 import shlex
+import shutil
 import tempfile
+import tomllib
 from collections import Counter
 from pathlib import Path
 
@@ -93,14 +95,24 @@ class Pipeline:
             await self._deliver(each)
 
     async def _deliver(self, sink):
-        """Run a sink, and add the columns that it asks for."""
+        """Run a sink, and follow its advice until it has caught up."""
         while True:
             try:
                 return await testing.run_once(self.bootstrap, sink)
             except Refused as error:
-                if not (statements := re.findall(r"ALTER TABLE [^;]*;", str(error))):
+                if statements := re.findall(r"(?:ALTER TABLE|COMMENT ON) [^;]*;", str(error)):
+                    self.mirror.sql(*statements)
+                elif columns := re.search(r"set `(columns = .*?)`(, stop the sink, empty)?", str(error)):
+                    sink["config"].setdefault("columns", {}).update(tomllib.loads(columns[1])["columns"])
+                    if columns[2]:
+                        self._empty_lake()
+                        await testing.delete(self.bootstrap, sink)
+                else:
                     raise
-                self.mirror.sql(*statements)
+
+    def _empty_lake(self):
+        for each in Path(self.folder).iterdir():
+            shutil.rmtree(each)
 
     def notices(self):
         connectors = json.loads(self.streamctl("connect", "list", "-o", "json"))
@@ -127,12 +139,19 @@ class Pipeline:
             }
             for name, copy in copies.items():
                 columns = [each[0] for each in copy.description]
-                found = texts(map(dict(zip(columns, row, strict=True)).get, names) for row in copy.fetchall())
+                kept = [self._lake_column(each, columns) for each in names] if name == "lake" else names
+                found = texts(map(dict(zip(columns, row, strict=True)).get, kept) for row in copy.fetchall())
                 if found != expected:
                     return (
                         f"the {name} lacks {list(expected - found)[:3]} and has {list(found - expected)[:3]}"
                     )
         return ""
+
+    def _lake_column(self, name, columns):
+        """A renamed field keeps its column in the lake, unless it was declared as a new one."""
+        while name not in columns and name in self.application.earlier_names:
+            name = self.application.earlier_names[name]
+        return name
 
     def check(self, step):
         print(step, flush=True)
