@@ -54,8 +54,19 @@ def test_a_program_can_choose_between_rows_and_changes(read, cents):
         assert test.read("out")[-1][1] == {"cents": cents}
 
 
+def test_an_aggregate_of_a_stream_stops_at_a_deleted_row_that_it_cannot_see():
+    with pytest.raises(TopologyError, match=r"keep counting") as error, summing(orders).test() as test:
+        capture(test, b"c", 5)
+        capture(test, b"d", None)
+    assert "| None" in str(error.value)
+
+
+def outbox(app):
+    return app.stream("orders", key=str, value=int | None).filter(lambda it: it is not None)
+
+
 def test_the_rows_of_an_outbox_are_events():
-    with summing(orders).test() as test:
+    with summing(outbox).test() as test:
         capture(test, b"c", 5)
         capture(test, b"d", None)
         test.send("orders", 7, key="1", headers={"op": b"u"})  # Another writer's header.
@@ -80,4 +91,13 @@ def test_a_deployed_total_keeps_its_state_when_it_takes_every_change_for_an_even
     app.deploy(lambda app: orders(app).records().map(lambda it: it.value).count().to("out"))
     app.run.write(Write("orders", [b"a"], [b"2"], [1], [[("op", b"u"), ("lsn", b"0/1")]]))
     app.run.settle()
+    assert app.rows("out") == {"a": 2}
+
+
+def test_a_deployed_total_keeps_its_state_when_it_passes_over_deletions():
+    app = Rolling(lambda app: orders(app).count().to("out"), partitions=1)
+    app.send("orders", a=1)
+    app.deploy(lambda app: outbox(app).count().to("out"))
+    app.run.write(Write("orders", [b"a"], [None], [1], [[("op", b"d"), ("lsn", b"0/1")]]))
+    app.send("orders", a=1)
     assert app.rows("out") == {"a": 2}

@@ -32,9 +32,9 @@ from streamkeep.streams.engine.messages import (
 )
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.recounts import (
-    is_update,
+    is_captured_change,
+    refusals_of_changed_rows,
     refusals_of_replaceable_rows,
-    refusals_of_updated_rows,
 )
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
@@ -130,7 +130,7 @@ class Source(Input):
         self.first_copy = 0
         """For a table, the `copy_of` its first copied row."""
         self._recounts = list(refusals_of_replaceable_rows(step.topic, context.environment.partitions))
-        self._updates = list(refusals_of_updated_rows(step, context.environment.partitions))
+        self._changes = refusals_of_changed_rows(step, context.environment.partitions)
         self._head: Columns | None = None
         """The first queued batch in decoded form, or None until it is decoded.
 
@@ -233,8 +233,9 @@ class Source(Input):
     def _refuse_recounts(self, batch: ConsumedBatch) -> None:
         if self._recounts and any(REPLACEABLE_HEADER in each for each in batch.headers.values()):
             refuse(self._recounts)
-        if self._updates and any(map(is_update, batch.headers.values())):
-            refuse(self._updates)
+        for op, refusals in self._changes.items():
+            if any(is_captured_change(op, each) for each in batch.headers.values()):
+                refuse(refusals)
 
     def _values(self, batch: ConsumedBatch) -> Sequence[Any]:
         codec = self.step.value

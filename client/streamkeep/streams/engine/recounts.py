@@ -14,6 +14,18 @@ from streamkeep.streams.errors import Refusal
 _AGGREGATING = (Role.WINDOW, Role.AGGREGATE)
 _REPLACING = (Role.TABLE, Role.PROCESS)
 """A table keeps only the latest result, and a process may well do the same."""
+_UPDATE = (
+    "an update",
+    "would count the row again",
+    "If every change is an event, begin with .records().map(lambda it: it.value), where an update has the "
+    "header op=u.",
+)
+_DELETION = (
+    "the deletion",
+    "would keep counting the row",
+    "If deleted rows still count, as in an outbox, add `| None` to the stream's value=, and filter None out. "
+    "With a serializer or bytes, begin with .records().map(lambda it: it.value) instead.",
+)
 
 
 def repeats_windows(step: Step) -> bool:
@@ -38,26 +50,30 @@ def refusals_of_replaceable_rows(topic: str, steps: Collection[Step]) -> Iterato
             )
 
 
-def refusals_of_updated_rows(source: Step, steps: Collection[Step]) -> Iterator[Refusal]:
-    """Refuse the aggregates that would take the update of a captured row for another event."""
-    if source.is_table:
-        return
+def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[bytes, list[Refusal]]:
+    """Return, by their header `op`, the changes of a captured row that would make a stream's totals wrong."""
     chosen = ("group_by", "records", "process", "changes")
-    for step in steps:
-        if step.role in _AGGREGATING and source.topic in feeding_topics(step, chosen):
-            yield Refusal(
-                f"topic '{source.topic}' has an update of a database's row, and step '{step.name}' would "
-                "count the row again",
-                "To count each row once, use app.table(...).group_by(...).agg(...), and group by the hour or "
-                "day instead of a window. If every change is an event, begin with "
-                ".records().map(lambda it: it.value), where an update has the header op=u.",
+    counting = [it for it in steps if it.role in _AGGREGATING and source.topic in feeding_topics(it, chosen)]
+    if source.is_table or not counting:
+        return {}
+    changes = {b"u": _UPDATE} if source.value.allows_none else {b"u": _UPDATE, b"d": _DELETION}
+    return {
+        op: [
+            Refusal(
+                f"topic '{source.topic}' has {change} of a database's row, and step '{step.name}' {harm}",
+                "To count each present row once, use app.table(...).group_by(...).agg(...), and group by the "
+                f"hour or day instead of a window. {otherwise}",
                 step.declared_at,
             )
+            for step in counting
+        ]
+        for op, (change, harm, otherwise) in changes.items()
+    }
 
 
-def is_update(headers: Headers) -> bool:
-    """Return whether these are the headers of a row that the `postgres` source has seen updated."""
-    return ("op", b"u") in headers and "lsn" in dict(headers)
+def is_captured_change(op: bytes, headers: Headers) -> bool:
+    """Return whether these are the headers of this kind of change, as the `postgres` source writes them."""
+    return ("op", op) in headers and "lsn" in dict(headers)
 
 
 def rolled_up_window(step: Step) -> Step | None:
