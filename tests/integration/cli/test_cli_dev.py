@@ -14,11 +14,12 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from streamkeep import blocking
-from streamkeep.errors import UnavailableError
+from streamkeep.errors import TimedOutError, UnavailableError
 from streamkeep_common.image import FEATURE_LEVELS
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_local.store import ClusterStore
 from tests.support.cli.program import TIMEOUT_S, Streamctl, is_running, kill, servers_under
+from tests.support.waiting import growing_timeouts
 
 pytestmark = pytest.mark.process
 
@@ -207,11 +208,15 @@ def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_command
     assert (metadata.brokers[1].host, len(metadata.topics["orders"].partitions)) == ("127.0.0.2", 2)
     refused = bare("topic", "list", "-b", broker["kafka_address"], "--timeout", "1", expect=4).err
     assert f"{broker['kafka_address']} is the port for Kafka's clients" in " ".join(refused.split())
-    with (
-        pytest.raises(UnavailableError, match="the port for Kafka's clients"),
-        blocking.Admin(broker["kafka_address"], request_timeout_ms=1_000) as admin,
-    ):
-        admin.list_topics()
+    for timeout_s in growing_timeouts(1):
+        with (
+            pytest.raises((UnavailableError, TimedOutError)) as failure,
+            blocking.Admin(broker["kafka_address"], request_timeout_ms=timeout_s * 1_000) as admin,
+        ):
+            admin.list_topics()
+        if isinstance(failure.value, UnavailableError):
+            break
+    assert "the port for Kafka's clients" in str(failure.value)
     assert [each["role"] for each in bare("dev", "stop", "-o", "json").json] == ["coordinator", "broker"]
     assert not is_running(registry.pid)
 
