@@ -5,7 +5,7 @@
 name: streamkeep
 
 x-server: &server
-  image: streamkeep:0.9.0.dev0
+  image: streamkeep:0.9.0
   build: {context: ../.., dockerfile: deploy/docker/Dockerfile}
   read_only: true
   tmpfs: [/tmp]

@@ -8,7 +8,7 @@ spec:
   securityContext: {runAsUser: 1000, runAsGroup: 1000, runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
   containers:
   - name: load
-    image: streamkeep:0.9.0.dev0
+    image: streamkeep:0.9.0
     command: [python, /scripts/load.py]
     securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
     volumeMounts:

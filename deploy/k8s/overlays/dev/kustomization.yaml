@@ -10,4 +10,4 @@ configMapGenerator:
 images:
 - name: streamkeep
   newName: streamkeep
-  newTag: 0.9.0.dev0
+  newTag: 0.9.0
