@@ -39,8 +39,8 @@ async def deliver(cluster, registry, tmp_path):
     """Send an event that has `id`, `at` and one more field, run the sink anew, and return all its rows."""
     topic = await cluster.topic(partitions=1)
 
-    async def run(kind, subject, name, field, transform=MASK):
-        row = {"id": "7", "at": "monday", field: "private"}
+    async def run(kind, subject, name, field, transform=MASK, more=()):
+        row = {"id": "7", "at": "monday", field: "private"} | dict.fromkeys(more, "public")
         schema_id = registry.add(f"{topic}-{subject}", schema_of(kind, name, row), kind)
         value = await asyncio.to_thread(lambda: JsonWriter(registry.url).encoder(schema_id)(json.dumps(row)))
         async with Producer(cluster.bootstrap) as producer:
@@ -62,6 +62,15 @@ async def test_another_kind_passes_once_it_is_called_unrelated_and_a_later_renam
     assert [each.get("email") or each["reason"] for each in rows] == ["****", "private", "private"]
     with pytest.raises(Refused, match=r"'contact'.*`keep`"):
         await deliver(kind, "created", "Created", "contact")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_hidden_field_cannot_take_a_name_from_another_kind(deliver, kind):
+    await deliver(kind, "called", "Called", "contact")
+    await deliver(kind, "created", "Created", "email", more=["plan"])
+    assert len(await deliver(kind, "called", "Called", "contact")) == 3
+    with pytest.raises(Refused, match=r"'email'.*\['contact'\]"):
+        await deliver(kind, "created", "Created", "contact", more=["plan"])
 
 
 async def test_the_columns_that_the_last_release_stored_are_known(deliver, monkeypatch):

@@ -58,8 +58,18 @@ async def deliver(request, cluster, registry, tmp_path):
         (["id name ssn", "ssn year wage employer"], "id name tax", "tax"),
         (["id name ssn city zip phone"], "id name SSN", "SSN"),
         (["id first last ssn"], "CUSTNO FNAME LNAME S_S_N ZIP", "S_S_N"),
+        (["year wage tax", "id name ssn"], "id name tax", "tax"),
     ],
-    ids=["case", "moved", "sorted", "beside a new column", "after another kind", "narrower", "all renamed"],
+    ids=[
+        "case",
+        "moved",
+        "sorted",
+        "beside a new column",
+        "after another kind",
+        "narrower",
+        "all renamed",
+        "to another kind's name",
+    ],
 )
 async def test_a_renamed_column_is_never_published(deliver, before, after, new):
     await deliver(*before)
@@ -72,7 +82,7 @@ async def test_a_renamed_column_is_never_published(deliver, before, after, new):
 @pytest.mark.parametrize(
     "layouts",
     [
-        ["order total day", "id name ssn", "id total day"],
+        ["order total day", "id name ssn", "order total"],
         ["id name ssn", "ssn name id", "id name", "id name ssn note"],
         ["id name note ssn", "id name ssn", "id name note"],
         ["id name phone", "id name ssn", "id name phone"],

@@ -1,4 +1,4 @@
-"""Finds the columns that `keep` lists, and that files or schemas no longer have. No I/O.
+"""Compares the columns of a file or a schema with those of earlier ones. No I/O.
 
 A layout has the type of each column, in order. Unlike a table, a folder or a topic can have several at once.
 """
@@ -35,6 +35,18 @@ def missing_kept(rules: FieldRules, seen: Sequence[Seen], latest: Seen) -> set[s
     present = set(map(rules.final_name, rules.kept.intersection(latest.layout)))
     earlier = (each.layout for each in seen if not _have_other_names(each, latest))
     return {it for each in earlier for it in rules.kept & each.keys() if rules.final_name(it) not in present}
+
+
+def strangers(rules: FieldRules, seen: Sequence[Seen], latest: Layout) -> set[str]:
+    """Return the columns of a new layout that were never seen beside the hidden ones that it lacks.
+
+    Another kind of record may have had such a name, and a hidden column can still be renamed to it.
+    """
+    if any(latest.keys() <= each.layout.keys() for each in seen):
+        return set()
+    absent = rules.hidden - latest.keys()
+    with_hidden = [each.layout for each in seen if absent & each.layout.keys()]
+    return set(latest).difference(*with_hidden) if with_hidden else set()
 
 
 def _have_other_names(one: Seen, other: Seen) -> bool:

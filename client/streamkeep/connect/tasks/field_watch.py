@@ -15,7 +15,7 @@ from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import Columns, DecodedRecord, Record
 from streamkeep.connect.settings.fields import Escape, FieldRules
-from streamkeep.connect.settings.layouts import Seen, missing_kept, remembered
+from streamkeep.connect.settings.layouts import Seen, missing_kept, remembered, strangers
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.datatypes.declarations import TYPES_HEADER, published_types
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges
@@ -114,7 +114,8 @@ class FieldWatch:
             if each.table:
                 _refuse(each, self._rules.escapes(known["types"], types))
             else:
-                _refuse(each, self._rules.possible_escapes(names[key], present))
+                suspects = strangers(self._rules, _seen_in(known), types) if are_declared else set()
+                _refuse(each, self._rules.possible_escapes(names[key] - suspects, present))
             names[key] |= present
             if are_declared:
                 earlier = _seen_in(known)
