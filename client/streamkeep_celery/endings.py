@@ -37,9 +37,11 @@ class Accounted(Request):
     def on_failure(self, exc_info: Any, *details: Any, **named: Any) -> None:
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+        # Celery replaces an exception that pickle cannot restore, but reports its class if that has a name.
+        kind = type(error) if exc_info.type in (None, Exception) else exc_info.type
         intended = (Retry, Ignore, *maybe_list(self.task.throws or ()))
-        is_intended = self._already_revoked or isinstance(error, intended)
-        with self._ending(None if is_intended else _failed_with(type(error).__name__)):
+        is_intended = self._already_revoked or issubclass(kind, intended)
+        with self._ending(None if is_intended else _failed_with(kind.__name__)):
             super().on_failure(exc_info, *details, **named)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:  # noqa: FBT001

@@ -17,6 +17,13 @@ MEDIA = Exchange("media", "topic")
 ODD_NAME = "zoë's queue/№1"
 
 
+class DeclinedError(LookupError):
+    """Pickle cannot restore it, so Celery passes on a stand-in."""
+
+    def __init__(self, *, order=1):
+        super().__init__(order)
+
+
 def retry_marker(task, number):
     return Path(f"{task.request.id}.retry-{number}")
 
@@ -79,12 +86,13 @@ def add_tasks(app, ledger_path):
     def read(path):
         return Path(path).read_text()
 
-    @app.task(shared=False, name="end", ignore_result=True, throws=(KeyError,))
+    @app.task(shared=False, name="end", ignore_result=True, throws=(KeyError, DeclinedError))
     def end(how):
         note(how)
         if how == "killed":
             os.kill(os.getpid(), signal.SIGKILL)
-        raise {"bug": ValueError, "expected": KeyError, "ignored": Ignore, "exit": SystemExit}[how]
+        harmless = {"expected": KeyError, "declined": DeclinedError, "ignored": Ignore}
+        raise (harmless | {"bug": ValueError, "exit": SystemExit})[how]
 
     @app.task(shared=False, name="crash", ignore_result=True, reject_on_worker_lost=True)
     def crash(is_whole_worker):

@@ -107,7 +107,7 @@ def test_a_task_that_fails_for_good_is_a_dead_letter(shop, cluster, admin, queue
     failing = ["bug", *(["killed", "exit"] if pool == "prefork" else [])]
     if pool == "threads" and not acks_late:
         failing.append("exit")
-    for how in ("expected", "ignored", *failing):
+    for how in ("expected", "declined", "ignored", *failing):
         shop.send("end", how)
     shop.send("flaky")
     if has_limits := pool in ("prefork", "gevent"):
