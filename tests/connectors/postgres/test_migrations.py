@@ -373,3 +373,14 @@ async def test_a_mask_that_would_leave_its_column_readable_is_refused(capture, f
     with pytest.raises(Refused, match=f"{column} of public.items .* {place}"):
         await capture.run(fill(1, 1))
     assert not capture.records()
+
+
+@pytest.mark.parametrize(
+    ("form", "name"), [("table", "Name"), ("table", "public.items.name"), ("debezium", "after.name")]
+)
+async def test_a_mask_that_misses_its_column_by_case_or_with_a_path_is_refused(capture, form, name):
+    capture.config["format"] = form
+    capture.definition["transform"] = {"type": "mask", "fields": [name]}
+    with pytest.raises(Refused, match=f"'{name}' hides nothing"):
+        await capture.run(fill(1, 1))
+    assert not capture.records()

@@ -102,7 +102,7 @@ async def test_a_field_is_missed_only_once_every_topic_has_shown_its_columns(clu
         ({"a.csv": "id,name\n1,x\n"}, testing.check, "names the field 'ssn'"),
         ({"a.csv": "id,name\n1,x\n"}, testing.run_once, "names the field 'ssn'"),
         ({"a.csv": "id,ssn\n1,x\n", "b.csv": "id\n1\n"}, testing.run_once, None),
-        ({"a.jsonl": '{"SSN": 1}\n'}, testing.run_once, "names the field 'ssn'"),
+        ({"a.jsonl": '{"tax": 1}\n'}, testing.run_once, "names the field 'ssn'"),
         ({"a.jsonl": '{"id": 1}\n{"id": 2, "ssn": 3}\n'}, testing.run_once, None),
     ],
 )

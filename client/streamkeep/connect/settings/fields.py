@@ -35,6 +35,14 @@ def _for_topic(transforms: Sequence[Transform], topic: str | None) -> Iterator[T
         yield each
 
 
+def _readings(name: str, topic: str) -> set[str]:
+    """Return the fields, without case, that a name may mean: itself, a path's start, or a table's column."""
+    name = name.casefold()
+    table, _, column = name.rpartition(".")
+    is_qualified = f".{topic.casefold()}".endswith(f".{table}")
+    return {name, name.partition(".")[0], column if is_qualified else name}
+
+
 class FieldRules:
     """Follows field names through a list of transforms, for all records or for those of one input topic."""
 
@@ -131,6 +139,24 @@ class FieldRules:
             elif isinstance(each, Keep):
                 present.intersection_update(each.fields)
         return messages
+
+    def check_spelling(self, topic: str, names: Set[str], known: Set[str] = frozenset()) -> None:
+        """Raise Refused if a hidden name that the topic lacks is another way to write a published field.
+
+        `names` has the fields of a record, and `known` those of the topic's earlier records.
+        """
+        if not all(isinstance(each, _Edit | Route) for each in self._transforms):
+            return  # A custom transform can add or hide any field.
+        for hidden in sorted(self.hidden - names - known):
+            meant = _readings(hidden, topic)
+            for name in sorted(it for it in names - self._harmless if it.casefold() in meant):
+                if self.exposes(name):
+                    raise Refused(
+                        f"{hidden!r} hides nothing in {topic}, whose field {name!r} would be published: "
+                        "`mask` and `drop` take exact names of top-level fields. Add that field to the "
+                        "transform's `fields`, or to its `unrelated` if it is public. Only a custom "
+                        "transform hides a part of a field"
+                    )
 
     def possible_escapes(self, known: Set[str], names: Set[str]) -> list[Escape]:
         """Return the new, visible fields of a record that lacks a hidden one. Any of them may be that field.

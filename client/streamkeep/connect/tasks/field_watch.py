@@ -116,6 +116,7 @@ class FieldWatch:
             else:
                 suspects = strangers(self._rules, _seen_in(known), types) if are_declared else set()
                 _refuse(each, self._rules.possible_escapes(names[key] - suspects, present))
+            self._rules.check_spelling(each.topic, types.keys(), names[key] | present)
             names[key] |= present
             if are_declared:
                 earlier = _seen_in(known)

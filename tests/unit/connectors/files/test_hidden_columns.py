@@ -52,3 +52,19 @@ async def test_an_absent_column_stops_nothing_and_is_not_forgotten(deliver):
     await deliver({"id": 2})
     with pytest.raises(Refused, match="'tax'"):
         await deliver({"id": 3, "tax": "x"})
+
+
+@pytest.mark.parametrize("kind", ["csv", "parquet", "schema", "table"])
+@pytest.mark.parametrize("name", ["User", "user.ssn"])
+async def test_a_name_in_another_case_or_a_path_is_refused_rather_than_hide_nothing(deliver, name):
+    row = {"id": 1, "user": "x"}
+    with pytest.raises(Refused, match=f"'{name}'.*'user'"):
+        await deliver(row, fields=[name], unrelated=["*"])
+    await deliver(row, fields=[name, "user"])
+    await deliver(row, fields=[name], unrelated=["user"])
+
+
+@pytest.mark.parametrize("kind", ["csv", "schema"])
+async def test_a_field_may_have_a_dot_in_its_name(deliver):
+    await deliver({"host": "a", "host.ip": "x"}, fields=["host.ip", "user.host"])
+    await deliver({"host": "a", "port": 1}, fields=["host.ip"], unrelated=["port"])

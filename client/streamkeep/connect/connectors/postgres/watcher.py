@@ -87,6 +87,7 @@ class Watcher:
         if not all(type(each) in BUILT_IN.values() for each in self._context.transforms):
             return
         rules = FieldRules(self._context.transforms, table.topic)
+        rules.check_spelling(table.topic, columns.union(ENVELOPE_FIELDS if self._has_envelope else ()))
         in_envelope = rules.hidden & columns.difference(ENVELOPE_FIELDS) if self._has_envelope else ()
         if exposed := [*filter(rules.masks, self._keys[table.topic]), *in_envelope]:
             raise Refused(
