@@ -126,3 +126,11 @@ async def test_money_is_not_rounded(delivery, target):
     await delivery.run((1, {"id": 1, "price": "$1,234.50"}), (2, {"id": 2, "price": 0.25}))
     with pytest.raises(Exception, match="would round the value in column 'price'"):
         await delivery.run((3, {"id": 3, "price": 0.125}))
+
+
+@pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+async def test_an_interval_is_not_rounded(delivery, target):
+    target.sql("create table items (id int primary key, wait interval(0), term interval day)")
+    await delivery.run((1, {"id": 1, "wait": "PT2S", "term": "P3D"}))
+    with pytest.raises(Exception, match="would round the value in column 'term'"):
+        await delivery.run((2, {"id": 2, "wait": "PT2S", "term": "P1DT12H"}))

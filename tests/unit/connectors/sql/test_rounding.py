@@ -13,6 +13,9 @@ from streamkeep.datatypes.declarations import HINTS_HEADER
 CENTS, FLOAT, DOUBLE = ("numeric_out", (20 << 16 | 2) + 4), ("float4out", -1), ("float8out", -1)
 SECONDS, TIMESTAMP = ("timestamp_out", 0), ("timestamp_out", -1)
 NANOSECONDS, THIRD = b'"2024-03-25T10:00:00.123456789Z"', b"0." + b"3" * 28
+WHOLE_SECONDS, MINUTES, DAYS, YEARS = (
+    ("interval_out", each) for each in (0x7FFF0000, 0x0C00FFFF, 0x0008FFFF, 0x0004FFFF)
+)
 
 
 def check(kind, *records, key=(), **settings):
@@ -40,6 +43,13 @@ def row(value, headers=()):
         (SECONDS, b"1711360800700"),
         (SECONDS, b'[1711360800000,"1711360800700"]'),
         ((*SECONDS, "seconds"), b"1711360800.7"),
+        (WHOLE_SECONDS, b'"PT1.5S"'),
+        (WHOLE_SECONDS, b'["PT1S", "1 day 00:00:01.5"]'),
+        (WHOLE_SECONDS, b"1.5"),
+        (MINUTES, b'"-PT1H30M20S"'),
+        (MINUTES, b'"01:30:20"'),
+        (DAYS, b'"PT48H"'),
+        (YEARS, b'"P18M"'),
     ],
 )
 def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, value):
@@ -62,6 +72,11 @@ def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, 
         (TIMESTAMP, row(NANOSECONDS)),
         (SECONDS, row(b"1711360800000")),
         ((*SECONDS, "seconds"), row(b"1711360801")),
+        (("interval_out", -1), row(b'"PT0.123456789S"')),
+        (WHOLE_SECONDS, row(b'"1.5 hours"')),
+        (MINUTES, row(b'"P1M2DT5400S"')),
+        (DAYS, row(b"5")),
+        (YEARS, row(b'"P24M"')),
     ],
 )
 def test_the_noise_of_floats_quotients_and_clocks_is_no_loss(kind, record):

@@ -15,6 +15,7 @@ from streamkeep.connect.connectors.sql.rows import NULL, Entry, Fields, NeedsAlt
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import are_rows
 from streamkeep.datatypes.declarations import hinted_types
+from streamkeep.datatypes.ticks import SECOND_NS, interval_of
 from streamkeep.datatypes.times import read_time
 from streamkeep_common.settings.moments import TimeError
 
@@ -29,6 +30,9 @@ _FLOAT_DIGITS = 9
 _DOUBLE_DIGITS = 15
 _QUOTIENT_DIGITS = 28
 _BEYOND_MICROSECONDS = re.compile(rb"(?<=:\d\d[.,]\d{6})\d+")
+_CLOCK = re.compile(r"(\d+):(\d\d)(?::(\d\d(?:\.\d+)?))?")
+_MONTH, _DAY, _HOUR, _MINUTE, _SECOND = (1 << 16 + bit for bit in (1, 3, 10, 11, 12))
+"""The bits of an interval's `atttypmod` for the units that it keeps."""
 
 
 def reject_rounded(
@@ -85,6 +89,8 @@ def postgresql_rounding(output: str, modifier: int, time_format: str | None = No
         return partial(exceeds_scale, scale)
     if output in _TIME_OUTPUTS:
         return time_rounding(modifier if modifier >= 0 else _MICROSECOND_DIGITS, time_format)
+    if output == "interval_out" and modifier >= 0:
+        return partial(_exceeds_interval, modifier)
     return {"float4out": exceeds_float, "float8out": exceeds_double}.get(output)
 
 
@@ -103,6 +109,32 @@ def _as_iso(time_format: str | None, found: re.Match[bytes]) -> bytes:
     with suppress(TimeError):  # The column's converter judges other values.
         return read_time(found[0].strip(b'"').decode(), time_format).isoformat().encode()
     return found[0]
+
+
+def _exceeds_interval(modifier: int, value: bytes) -> bool:
+    """Return whether a duration has parts that a type such as `interval(0)` or `interval day` drops."""
+    texts = (each.strip(b'"').decode() for each in _SCALAR.findall(value))
+    return any(_has_finer_part(modifier, *_interval_parts(modifier, each)) for each in texts)
+
+
+def _interval_parts(modifier: int, text: str) -> tuple[int, int, int]:
+    """Return months, days and nanoseconds. Of text that is not ISO 8601, only a clock or a number counts."""
+    if clock := _CLOCK.search(text):
+        text = "PT{}H{}M{}S".format(*clock.groups("0"))
+    elif modifier & _SECOND and not text.startswith(("P", "-P")):  # A number counts the smallest unit.
+        text = f"PT{text}S"
+    return interval_of(text) or (0, 0, 0)
+
+
+def _has_finer_part(modifier: int, months: int, days: int, nanoseconds: int) -> bool:
+    if modifier & _SECOND:
+        digits = modifier & 0xFFFF
+        return digits < _MICROSECOND_DIGITS and bool(nanoseconds % (SECOND_NS // 10**digits))
+    if modifier & (_MINUTE | _HOUR):
+        return bool(nanoseconds % (SECOND_NS * (60 if modifier & _MINUTE else 3600)))
+    if modifier & _DAY:
+        return bool(nanoseconds)
+    return bool(nanoseconds or days or (months % 12 and not modifier & _MONTH))
 
 
 def exceeds_scale(scale: int, value: bytes) -> bool:
