@@ -64,3 +64,13 @@ async def test_an_added_column_stops_nothing_beside_a_large_value_that_was_not_s
     await capture(delivery, total=..., tax=1)
     await delivery.run()
     assert delivery.rows() == [(1, 5, 1)]
+
+
+@on_both
+async def test_a_default_hides_no_rename_and_stops_no_new_column(delivery, target):
+    target.sql("create table items (id int primary key, total int default 0, tax int, own int default 9)")
+    await capture(delivery, total=5, tax=1, tip=2)
+    await delivery.run()
+    await capture(delivery, amount=7, tax=1, tip=2)
+    with pytest.raises(Refused, match="'amount' but not 'total'"):
+        await delivery.run()

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import pairwise
 from typing import Any, TypeAlias
 
 import msgspec
@@ -138,8 +139,12 @@ def abandoned_column(table: Table, rows: Sequence[tuple[Fields, Record]], new: C
         if "lsn" in dict(record.headers) and not fields.keys().isdisjoint(new):
             # A large value that has not changed is absent, but its type is published.
             filled = set(map(table.column_of, {*fields, *(published_types(record.headers) or ANY).members}))
+            # A column with a default is usually the user's own. But an added column comes last in its table,
+            # so a new field before a known one was renamed.
+            is_renamed = any(it in new and table.column_of(after) for it, after in pairwise(fields))
             for name, column in table.columns.items():
-                if not (name in filled or name in table.key or column.has_default or column.is_generated):
+                is_own = column.is_generated or (column.has_default and not is_renamed)
+                if not (name in filled or name in table.key or is_own):
                     return name
     return None
 

@@ -360,6 +360,7 @@ def _by_column(table: Table, fields: Fields, settings: Settings) -> Fields:
             matched[name] = value
         elif value != NULL and not settings.ignore_unknown_fields:
             raise ValueError(
-                f"there is no column {field[:100]!r}; add it, or set auto_create or ignore_unknown_fields"
+                f"there is no column {field[:100]!r}; if the field was renamed, rename its column, and "
+                "otherwise add it, or set auto_create or ignore_unknown_fields"
             )
     return matched
