@@ -157,3 +157,27 @@ def test_a_field_keeps_its_logical_type(history):
 )
 def test_other_changes_and_those_that_a_history_has_already_are_accepted(history):
     assert not reasons(*history)
+
+
+def with_fields(names):
+    """Each name is followed by its aliases, as in `net<price`."""
+    parts = (each.split("<") for each in names.split())
+    fields = [{"name": name, "type": "long", "aliases": aliases} for name, *aliases in parts]
+    return Schema("AVRO", json.dumps({"type": "record", "name": "Order", "fields": fields}))
+
+
+@pytest.mark.parametrize(
+    ("versions", "is_refused"),
+    [
+        (["net gross", "gross<net net<gross"], True),
+        (["price", "net<price price"], True),
+        (["price", "net<price", "net<price price"], False),
+        (["price", "net<price", "net", "net<price price"], False),
+        (["price", "net<price", "price<net"], False),
+        (["price", "price<price"], False),
+        (["price", "net<price price", "net<price price tax"], False),
+        (["price", "net<price price", "net price"], False),
+    ],
+)
+def test_an_avro_name_does_not_pass_to_another_field_within_one_version(versions, is_refused):
+    assert ("both a field and another's alias" in reasons(*map(with_fields, versions))) == is_refused

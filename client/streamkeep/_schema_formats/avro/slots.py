@@ -1,4 +1,4 @@
-"""Lists the logical type of each number, string and byte sequence in an Avro schema. No I/O."""
+"""Lists the logical type of each scalar in an Avro schema, and the use of each field name. No I/O."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from streamkeep._schema_formats.meanings import Meanings, Slot
 
 _READ_AS_EACH_OTHER = (("int", "long", "float", "double"), ("string", "bytes"))
 _MEMBER_STEPS = {"array": "[]", "map": "{}"}
+_FIELD, _ALIAS, _BOTH = "only a field", "only an alias", "both a field and another's alias"
 
 
 def meanings_of(root: Type) -> Meanings:
@@ -25,7 +26,26 @@ def meanings_of(root: Type) -> Meanings:
             own = [f"{owner}/{field.name}" for owner in owners]
             former = [f"{owner}/{name}" for owner in (*owners, *record.aliases) for name in names]
             slots += _slots(field.type, own, former, f"the field {field.name} of {record.name}")
+        slots += _name_slots(record, owners)
     return Meanings(slots)
+
+
+def _name_slots(record: Type, owners: Sequence[str]) -> Iterator[Slot]:
+    """A field's name must not become another's alias while it stays in use, as when two names are swapped.
+
+    Readers would disagree on which of the two fields has the earlier values.
+    """
+    aliases = {each for name, field in record.fields.items() for each in field.aliases if each != name}
+    for name in sorted(aliases.union(record.fields)):
+        use = _FIELD if name not in aliases else _BOTH if name in record.fields else _ALIAS
+        yield Slot(
+            [f"{owner}/{name}:name" for owner in owners],
+            f"the name {name} in {record.name}",
+            use,
+            "give that field a name that no version has had",
+            [f"{owner}/{name}:name" for owner in record.aliases],
+            widens=[_ALIAS] if use == _BOTH else [_FIELD, _ALIAS, _BOTH],
+        )
 
 
 def _records_in(root: Type) -> list[Type]:
