@@ -154,9 +154,9 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
     """Raise it when new code names files differently. When a write is repeated, `self.layout_version` is
     that of the first attempt."""
 
-    async def check_start(self, starts: Mapping[Partition, int]) -> None:
-        """Raise Refused if the sink must not begin these partitions at these offsets. It has never read
-        them, nor their namesakes in a deleted topic, or its offsets have been reset since."""
+    async def check_start(self, starts: Mapping[Partition, int], *, is_moved: bool = False) -> None:
+        """Raise Refused if the sink must not begin these partitions at these offsets. They are new to it,
+        its offsets have been reset, or, with `is_moved`, a tool has moved its group."""
 
     @abstractmethod
     async def encode(self, span: Range, records: Sequence[Record]) -> EncodedT:

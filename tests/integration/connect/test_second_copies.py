@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from streamkeep import Admin, Producer
+from streamkeep import Admin, Consumer, Producer, TopicPartition
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.http.sink import HttpSink
 from streamkeep.connect.connectors.sql.sink import Sql
@@ -168,6 +168,59 @@ async def test_a_reset_sql_sink_stops_before_it_inserts_its_rows_again(pipeline,
     await pipeline.send(3, op="c")
     await pipeline.run()
     assert pipeline.ids() == ([1, 2, 3] if remedy == "empty" else [1, 2, 1, 2, 3])
+
+
+@pytest.mark.parametrize("remedy", ["empty", "append"])
+async def test_a_sql_sink_under_a_new_id_stops_before_it_inserts_rows_again(pipeline, remedy):
+    """Another name gives it one, and so does a reset by force, which leaves the offsets table as it is."""
+    await pipeline.define("sql").send(1, 2, op="c")
+    await pipeline.run()
+    pipeline.define("sql")
+    for _ in range(2):
+        with pytest.raises(Refused, match="empty the table sales"):
+            await pipeline.run()
+    if remedy == "empty":
+        pipeline.sql("delete from sales")
+    else:
+        pipeline.config["on_second_copy"] = "append"
+    await pipeline.run()
+    pipeline.config.pop("on_second_copy", None)
+    await pipeline.send(3, op="c")
+    await pipeline.run()
+    assert pipeline.ids() == ([1, 2, 3] if remedy == "empty" else [1, 2, 1, 2, 3])
+
+
+async def test_a_new_sql_sink_adds_another_topics_rows_to_a_table(pipeline, cluster):
+    await pipeline.define("sql").send(1, op="c")
+    await pipeline.run()
+    pipeline.topic = await cluster.topic()
+    await pipeline.define("sql").send(2, op="c")
+    await pipeline.run()
+    assert pipeline.ids() == [1, 2]
+
+
+@pytest.mark.parametrize("remedy", ["remove", "move back"])
+async def test_a_file_sink_whose_group_was_rewound_stops_before_it_repeats_records(pipeline, cluster, remedy):
+    async def move_group(offset):
+        async with Consumer(cluster.bootstrap, group=f"connect.{pipeline.definition['name']}") as consumer:
+            await consumer.assign([partition := TopicPartition(pipeline.topic, 0)])
+            await consumer.commit({partition: offset})
+
+    pipeline.define("files")
+    for each in (1, 2):
+        await pipeline.send(each, op="c")
+        await pipeline.run()
+    await pipeline.send(3, op="c")
+    await move_group(1)
+    for _ in range(2):
+        with pytest.raises(Refused, match="already has records"):
+            await pipeline.run()
+    if remedy == "remove":
+        pipeline.files()[1].unlink()
+    else:
+        await move_group(2)
+    await pipeline.run()
+    assert pipeline.ids() == [1, 2, 3]
 
 
 async def test_a_file_sink_continues_beside_the_files_of_a_deleted_topic(pipeline, cluster):

@@ -204,6 +204,12 @@ class SinkRun:
                 if (key.topic, key.partition) not in begun and not self._own_checkpoint(committed[key])
             }
             await self._writer.sink.check_start(starts)
+            moved = {
+                each.partition: found.offset
+                for key, each in newly_assigned.items()
+                if (found := committed[key]) is not None and metadata_of(found) is None
+            }
+            await self._writer.sink.check_start(moved, is_moved=True)
         if self._repeats_rows:
             await self._copies.load(each.partition for each in newly_assigned.values())
         for key, buffer in newly_assigned.items():

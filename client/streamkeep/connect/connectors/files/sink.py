@@ -32,13 +32,15 @@ class FilesSink(PartitionedSink):
         """Return the local folder that the files are written to."""
         return Folder(self.path)
 
-    async def check_start(self, starts: Mapping[Partition, int]) -> None:
+    async def check_start(self, starts: Mapping[Partition, int], *, is_moved: bool = False) -> None:
         """Also refuse a compacted topic, before the folder has rows that no later record could replace."""
-        for topic in sorted({each.topic for each in starts}) if self.metadata is None else ():
+        for topic in (
+            sorted({each.topic for each in starts}) if self.metadata is None and not is_moved else ()
+        ):
             settings = await ClusterAdmin(self.context.client).describe_topic_settings(topic)
             if "compact" in settings["cleanup_policy"].value:
                 raise _needs_metadata(f"{topic} is compacted, so it holds a table")
-        await super().check_start(starts)
+        await super().check_start(starts, is_moved=is_moved)
 
     async def encode(self, span: Range, records: Sequence[Record]) -> Contents:
         """Also refuse a captured table's update, except in a write that 0.8.0 has begun."""

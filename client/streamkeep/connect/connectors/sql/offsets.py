@@ -106,6 +106,15 @@ class OffsetTable:
         rows = connection.execute(self.table.select().where(self._is_mark()))
         return {row.topic_id: row.topic for row in rows}
 
+    def has_other_writer(self, connection: sa.Connection, partition: Partition) -> bool:
+        """Return whether a connector with another id has written from the partition's topic, to any table."""
+        columns = self.table.c
+        has_written = (columns.next_offset > 0) | columns.connector_id.startswith(_RESET)
+        others = self.table.select().where(
+            columns.connector_id != self._context.id, columns.topic_id == partition.topic_id, has_written
+        )
+        return connection.execute(others.limit(1)).first() is not None
+
     def delete_marks(self, connection: sa.Connection, topic_ids: Collection[str]) -> None:
         connection.execute(self.table.delete().where(self._is_mark(), self.table.c.topic_id.in_(topic_ids)))
 

@@ -31,8 +31,8 @@ class Settings(RegistrySettings):
     """`upsert` keeps one row per key, and deletes it on a tombstone. `insert` appends rows, and skips
     tombstones."""
     on_second_copy: OnSecondCopy = field(default="stop", kw_only=True)
-    """With `insert`: what to do when the `postgres` source copies a table again, or after a reset, if the
-    table has rows: stop, or write them a second time."""
+    """With `insert`: what to do when the `postgres` source copies a table again, or after a reset or a new
+    name, if the table has rows: stop, or write them again."""
     key: list[str] | dict[str, list[str]] = field(default_factory=list)
     """The key columns: one list for all tables, or a list for each table name. The default is the table's
     primary key or, without one, its only `UNIQUE NULLS NOT DISTINCT` index."""

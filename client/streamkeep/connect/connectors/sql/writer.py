@@ -151,7 +151,7 @@ class Writer:
         return self._settings.table_of(self._context.routed(topic))
 
     def _check_reset(self, partition: Partition) -> None:
-        """Raise Refused if the table may still have the rows that the sink inserted before it was reset."""
+        """Raise Refused if the table may have rows that the sink inserted before a reset or a new name."""
         name = self._table_of(partition.topic)
         # The table is read first, because another task deletes the marks before it inserts a row.
         has_rows = self._settings.on_second_copy == "stop" and self.has_rows(name)
@@ -160,13 +160,21 @@ class Writer:
             topic_ids = [topic_id for topic_id, topic in marks if self._table_of(topic) == name]
             if topic_ids and not has_rows:
                 self._offsets.delete_marks(connection, topic_ids)
-            elif partition.topic_id in topic_ids:
+            elif partition.topic_id in topic_ids or (
+                has_rows and self._follows_another(connection, partition)
+            ):
                 raise Refused(
-                    f"the sink was reset, and would insert its rows from {partition.topic} again. To replace "
-                    f"them, empty the table {name}, provided that the sink's topics still have all its rows. "
-                    'If you have deleted them, or repeats are harmless, set `on_second_copy = "append"` for '
-                    "one run"
+                    f"the sink is new or was reset, and rows from {partition.topic} were written to this "
+                    f"database before. To replace them, empty the table {name}, provided that the sink's "
+                    "topics still have all its rows. If that table has none of them, or repeats are "
+                    'harmless, set `on_second_copy = "append"` for one run'
                 )
+
+    def _follows_another(self, connection: sa.Connection, partition: Partition) -> bool:
+        """A new name or a reset by force leaves no marks, but the offsets of the earlier id remain."""
+        written = map(self._settings.table_of, self._offsets.written_topics(connection))
+        is_new = self._table_of(partition.topic) not in written
+        return is_new and self._offsets.has_other_writer(connection, partition)
 
     def open_reader(self, name: str) -> TableReader | None:
         """Open a reader of the table for `verify`, which the caller must close. Return None if `auto_create`
