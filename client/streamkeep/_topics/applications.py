@@ -43,6 +43,9 @@ class Application(NamedTuple):
     state: frozenset[str]
     """Its own topics, which belong together with its offsets."""
     dead_letters: str = ""
+    counted: frozenset[str] = frozenset()
+    totals: frozenset[str] = frozenset()
+    """The inputs whose records it adds up, and the outputs that have its running totals."""
 
     @property
     def topics(self) -> frozenset[str]:
@@ -82,7 +85,8 @@ async def find_applications(topics: Collection[str], read: Read) -> list[Applica
         state = _texts(about.get("internal", named)) | {about_topic(name), offsets_topic(name)}
         letters = _texts([about.get("dead_letters")])
         outputs = _texts(about.get("sinks")) | letters
-        found.append(Application(name, _texts(about.get("sources")), outputs, state, "".join(letters)))
+        inputs, counted, totals = (_texts(about.get(each)) for each in ("sources", "counted", "totals"))
+        found.append(Application(name, inputs, outputs, state, "".join(letters), counted, totals))
     return found
 
 

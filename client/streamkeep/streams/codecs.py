@@ -19,7 +19,14 @@ from streamkeep.datatypes.branches import has_branches
 from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, Serializer
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
-from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
+from streamkeep.streams.json_types import (
+    JSON_ERRORS,
+    encode_json,
+    is_model,
+    is_supported,
+    json_decoder,
+    non_finite_errors,
+)
 from streamkeep.streams.keys import KeyDefaults, KeyVariants, canonical_json, encode_sorted
 from streamkeep.streams.published_types import encode_with_types, is_untyped, reading_types
 from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
@@ -146,7 +153,10 @@ def key_codec(given: Any) -> Codec:
         codec = replace(codec, decode_json=partial(_read_text_key, codec.read))
     variants = KeyVariants(given, codec.read) if KeyVariants.are_needed(given) else None
     canonical = canonical_json(codec.read) if variants is None else variants.serialize
+    write: Callable[[Any], bytes]
     write = partial(_encode_checked_key, codec.read) if _can_change(given) else encode_sorted
+    if any(each is float for _, each in classes_in(given)):
+        write = partial(_encode_finite_key, write)
     if _has_one_serialization(given):
         return replace(codec, encode=write, canonical=canonical)
     defaults = KeyDefaults(given, codec.read)
@@ -212,6 +222,13 @@ def _encode_checked_key(read: Callable[[bytes], Any], key: Any) -> bytes:
         raise ValueError(
             f"the key does not survive serialization: decoding it would give a different key, {back!r}"
         )
+    return data
+
+
+def _encode_finite_key(write: Callable[[Any], bytes], key: Any) -> bytes:
+    """An infinity or NaN would be written as null, and so be taken for None."""
+    if b"null" in (data := write(key)) and (errors := non_finite_errors([key], [data])):
+        raise errors[0]
     return data
 
 

@@ -101,3 +101,14 @@ def test_a_deployed_total_keeps_its_state_when_it_passes_over_deletions():
     app.run.write(Write("orders", [b"a"], [None], [1], [[("op", b"d"), ("lsn", b"0/1")]]))
     app.send("orders", a=1)
     assert app.rows("out") == {"a": 2}
+
+
+@pytest.mark.parametrize(("op", "cents"), [(b"u", 0), (b"d", None)])
+def test_a_change_that_does_not_reach_the_applications_own_topic_stops_its_aggregate(op, cents):
+    def read(app):
+        orders(app).filter(bool).to("paid")
+        return app.stream("paid", key=str, value=int)
+
+    with pytest.raises(TopologyError, match="topic 'orders' has"), summing(read).test() as test:
+        capture(test, b"c", 5)
+        capture(test, op, cents)

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from streamkeep.datatypes.row_keys import REPLACEABLE_HEADER
-from streamkeep.streams import TopologyError, total
+from streamkeep.streams import TopologyError, total, tumbling
 from tests.support.streams.rolling import Rolling
 
 
@@ -84,3 +84,14 @@ def test_the_same_holds_for_rows():
 def test_every_result_of_a_group_may_be_a_correction():
     with pytest.raises(TopologyError, match="would count both"):
         count(written(grouped, is_corrected=False))
+
+
+def test_the_running_results_of_a_window_replace_each_other():
+    def program(app):
+        hours = app.stream("left", key=str, value=int).window(tumbling("1h"), emit="updates", grace="1m")
+        hours.count().map(lambda it: it.value).to("out")
+
+    app = Rolling(program)
+    app.send("left", a=1)
+    with pytest.raises(TopologyError, match="would count both"):
+        count(app.run.topics["out"])

@@ -57,3 +57,17 @@ def test_an_application_of_0_8_0_goes_on_writing_null(monkeypatch):
     marked = planner._marked
     monkeypatch.setattr(planner, "_marked", lambda steps, _: marked(steps, {it.topic for it in steps}))
     assert outputs(lambda stream: stream.map(lambda _: [nan]).to("out"), 1) == [b"[null]"]
+
+
+@pytest.mark.parametrize(
+    ("key", "of", "written"),
+    [(float | None, lambda it: it, b"1.5"), (tuple[str, float], lambda it: ("null", it), b'["null",1.5]')],
+)
+@pytest.mark.parametrize("number", [inf, nan])
+def test_such_a_key_is_not_taken_for_none(key, of, written, number):
+    app = App("a", errors="skip")
+    numbers = app.stream("in", key=str, value=float).flat_map(lambda it: [it, number])
+    numbers.key_by(of, key=key).count().to("out")
+    with app.test() as test:
+        test.send("in", 1.5, key="k")
+        assert [each.key for each in test.records("out", key=bytes, value=bytes)] == [written]

@@ -55,15 +55,20 @@ def left_out(changes: Step, steps: Collection[Step], reach: Collection[Step]) ->
     ]
 
 
-def feeding_topics(step: Step, unless_through: Container[str] = ()) -> set[str]:
+def feeding_topics(step: Step, unless_through: Container[str] = (), *, past_maps: bool = False) -> set[str]:
     """Return the topics whose records reach a step, on paths without a step that has one of these actions.
-    A table that is only looked up sends none."""
+    A table that is only looked up sends none.
+
+    `past_maps` goes through a `records` that a `map` follows, which takes every record whatever its headers.
+    """
     if step.role is Role.SOURCE:
         return {step.topic}
     if step.action in unless_through:
         return set()
     inputs = step.inputs[:1] if step.role in (Role.LOOKUP, Role.ORDER) else step.inputs
-    return set().union(*(feeding_topics(each, unless_through) for each in inputs))
+    if past_maps and step.action == "map" and inputs[0].action == "records":
+        inputs = inputs[0].inputs
+    return set().union(*(feeding_topics(each, unless_through, past_maps=past_maps) for each in inputs))
 
 
 def paths_to_sinks(table: Step, steps: Collection[Step]) -> list[list[Step]]:

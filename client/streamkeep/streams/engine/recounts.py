@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from streamkeep.streams.engine.columns import Headers
 from streamkeep.streams.engine.map_async import MapAsync
@@ -14,11 +14,13 @@ from streamkeep.streams.errors import Refusal
 _AGGREGATING = (Role.WINDOW, Role.AGGREGATE)
 _REPLACING = (Role.TABLE, Role.PROCESS)
 """A table keeps only the latest result, and a process may well do the same."""
+_CHOOSING = ("group_by", "records", "process")
+"""After these steps, the program has decided what a repeated row means."""
 _UPDATE = (
     "an update",
     "would count the row again",
-    "If every change is an event, begin with .records().map(lambda it: it.value), where an update has the "
-    "header op=u.",
+    "If every change is an event, begin with .records().map(lambda it: it.value, value=...), with the "
+    "stream's own value=. An update has the header op=u.",
 )
 _DELETION = (
     "the deletion",
@@ -34,26 +36,34 @@ def repeats_windows(step: Step) -> bool:
     return window is not None and bool(window.emits_updates or window.lateness_ms)
 
 
+def counted_topics(steps: Iterable[Step]) -> set[str]:
+    """Return the topics each of whose records one of these steps adds to a total."""
+    return {topic for it in steps if it.role in _AGGREGATING for topic in feeding_topics(it, _CHOOSING)}
+
+
 def refusals_of_replaceable_rows(topic: str, steps: Collection[Step]) -> Iterator[Refusal]:
     """Refuse the aggregates of a topic in which another application replaces its earlier results."""
     if any(each.role is Role.SINK and each.topic == topic for each in steps):
         return  # The application's own graph has been checked.
     for step in steps:
-        if step.role in _AGGREGATING and topic in feeding_topics(step, ("group_by", "records", "process")):
+        if topic in counted_topics([step]):
             yield Refusal(
-                f"a corrected row, or that of a window or group, replaces an earlier one in topic '{topic}', "
+                f"a correction, or a total of a key or window, replaces an earlier one in topic '{topic}', "
                 f"and step '{step.name}' would count both",
-                "Read the topic as app.table(topic, key=dict, value=dict), and aggregate it with group_by. "
-                "Then reset the application. To choose yourself, begin with .records(), where such a row "
-                "has the header streamkeep.replaceable.",
+                "Write the topic with to_rows, read it as app.table(topic, key=dict, value=dict), and "
+                "aggregate it with group_by. Then reset the application. To choose yourself, begin with "
+                ".records(), where a correction has the header streamkeep.replaceable.",
                 step.declared_at,
             )
 
 
 def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[bytes, list[Refusal]]:
     """Return, by their header `op`, the changes of a captured row that would make a stream's totals wrong."""
-    chosen = ("group_by", "records", "process", "changes")
-    counting = [it for it in steps if it.role in _AGGREGATING and source.topic in feeding_topics(it, chosen)]
+    chosen, topics = (*_CHOOSING, "changes"), {source.topic}
+    for sink in (it for it in steps if it.role is Role.SINK and not it.is_table):
+        if topics & feeding_topics(sink, chosen):  # A deletion or a filtered update never gets there.
+            topics.add(sink.topic)
+    counting = [it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, chosen)]
     if source.is_table or not counting:
         return {}
     changes = {b"u": _UPDATE} if source.value.allows_none else {b"u": _UPDATE, b"d": _DELETION}

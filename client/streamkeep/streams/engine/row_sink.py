@@ -9,10 +9,9 @@ from msgspec.structs import replace
 
 from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.datatypes.defaults import all_with_defaults
-from streamkeep.datatypes.row_keys import REPLACEABLE_HEADER, TABLE_KEY_HEADER, key_header
+from streamkeep.datatypes.row_keys import TABLE_KEY_HEADER, key_header
 from streamkeep.streams.engine.column_types import ABOUT_THE_VALUE, cached_header
 from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
-from streamkeep.streams.engine.recounts import repeats_windows
 from streamkeep.streams.engine.stateless import Sink
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.json_types import non_finite_errors
@@ -59,8 +58,6 @@ class RowSink(Sink):
                 headers.append(cached_header(TYPES_HEADER, *types.items()))
             if self.step.is_table and table_key != row.key:
                 headers.append((TABLE_KEY_HEADER, table_key))
-        if repeats_windows(self.step.inputs[0]):
-            headers.append(REPLACEABLE_HEADER)
         return headers
 
 

@@ -22,6 +22,7 @@ from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.joins import JOINED, UNJOINED, is_captured, may_be_joined
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.recounts import repeats_windows
 from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.engine.watermarks import Watermark
@@ -275,7 +276,8 @@ class Sink(Operator):
     def _replaces_rows(self, batch: Columns) -> bool:
         """Return whether these results may have been computed again, for rows that the topic has already."""
         if not self.step.is_table:
-            return batch.correction is not None and batch.reach is not None
+            is_altered = batch.correction is not None and batch.reach is not None
+            return is_altered or repeats_windows(underlying_table(self.step.inputs[0]))
         is_group = underlying_table(self.step.inputs[0]).role is Role.GROUP and not self.step.is_inherited
         return is_group or batch.correction is not None or batch.reach is not None
 

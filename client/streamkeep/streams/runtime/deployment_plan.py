@@ -23,6 +23,7 @@ from streamkeep.streams.runtime.input_gaps import (
     find_lead_in_starts,
     read_histories,
 )
+from streamkeep.streams.runtime.other_applications import check_repeats, check_totals
 from streamkeep.streams.runtime.rebuild import recorded_start
 from streamkeep.streams.runtime.registry import MEMBERS_LINGER, Registry
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
@@ -135,6 +136,9 @@ async def plan_deployment(client: Client, declared: Graph, options: Options) -> 
         else:
             refusals.extend(check_forms(graph, await _reformed_outputs(client, plan, stored)))
             plan = await _succeeding(client, plan, stored)
+        refusals.extend(await check_totals(client, graph, recorded))
+        if stored is None or stored.reset_stage is ResetStage.AWAITING_START:
+            refusals.extend(await check_repeats(client, graph, existing, options, is_whole=stored is None))
         plan = replace(plan, gaps=await _input_gaps(client, plan))
         plan = replace(plan, output_changes=await _output_changes(client, plan))
         if stored is not None:

@@ -8,8 +8,6 @@ from functools import partial
 from itertools import islice
 
 from streamkeep._cluster.client import Client
-from streamkeep._topics.applications import find_applications, read_from
-from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.serializers import FetchesSchemas
@@ -31,6 +29,7 @@ from streamkeep.streams.rows import read_row_key
 from streamkeep.streams.runtime.deployment_plan import Plan
 from streamkeep.streams.runtime.earlier_results import origin_ids
 from streamkeep.streams.runtime.loading import read_some
+from streamkeep.streams.runtime.other_applications import all_applications
 from streamkeep.streams.runtime.postgres_topics import origins_with_row_keys
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import StoredRecords
@@ -157,8 +156,7 @@ async def _is_written_by_join(client: Client, topic: str) -> bool | None:
     """Ask the applications' descriptions, because 0.8.0 has not marked the results of a join of tables.
     Return None if none of them names the topic."""
     is_joined = None
-    topics = [each.name for each in await ClusterAdmin(client).list_topics()]
-    for app in await find_applications(topics, lambda each: read_from(client, each)):
+    for app in await all_applications(client):
         if topic in app.outputs and (about := await Registry(client, app.name).about()):
             output = (about.table_outputs or {}).get(topic)
             tables = (it for name, it in about.internal.items() if not output or name in output.changelogs)

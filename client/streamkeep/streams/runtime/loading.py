@@ -16,6 +16,7 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.datatypes.row_keys import key_columns
 from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.columns import Headers
 from streamkeep.streams.engine.state.latest import LatestRows
 from streamkeep.streams.engine.state.store import Backend, MemoryBackend
 from streamkeep.streams.errors import NotReadyError
@@ -33,6 +34,7 @@ _WRITE_BYTES = 16 * MIB
 _ROW_OVERHEAD_BYTES = 120
 
 _OFFSETS_PER_READ = 20_000
+_LOOK_BACK = 100
 
 
 async def restore(
@@ -129,6 +131,17 @@ async def read_some(
                     if (missing := missing - len(batch)) <= 0:
                         break
     return found
+
+
+async def headers_before(client: Client, partition: TopicPartition, offset: int) -> Headers:
+    """Return the headers of the last record below an offset, unless that is far away."""
+    headers: Headers = ()
+    async with Consumer(client, reset="earliest") as consumer:
+        first = (await consumer.beginning_offsets([partition]))[partition]
+        await consumer.assign({partition: max(first, offset - _LOOK_BACK)})
+        async for batch in consumer.batches(until={partition: offset}):
+            headers = batch.headers.get(len(batch) - 1, ())
+    return headers
 
 
 class TopicCopy:

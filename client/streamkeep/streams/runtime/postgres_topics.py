@@ -88,14 +88,14 @@ async def find_copy(client: Client, topic: str) -> tuple[CopyState, list[_Captur
     if own := _captures(tables, origin, first):
         is_done = any(each and each.copied_to is None for each in own.values())
         return "done" if is_done else "copying", [it for part, _, _, it in tables if part in own]
-    if first and not any(map(_is_of_source, first)):
+    if first and not any(map(is_of_source, first)):
         return "not captured", []  # Or derived. A join stops if a row of the copy then comes too late.
     if entries is None and await may_be_hidden(admin, CONNECT_OFFSETS_TOPIC):
         return "hidden", []
     return "abandoned" if first else "empty", []
 
 
-def _is_of_source(headers: Mapping[str, bytes | None]) -> bool:
+def is_of_source(headers: Mapping[str, bytes | None]) -> bool:
     return "lsn" in headers and TYPES_HEADER in headers and KEY_HEADER not in headers
 
 

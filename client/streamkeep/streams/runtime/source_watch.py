@@ -1,4 +1,4 @@
-"""Warns of a source topic whose tombstones expired unread, and stops before a second copy is counted.
+"""Warns of a source topic whose tombstones expired unread, and stops at a second copy or a renamed column.
 
 What it knows of a partition is committed in the metadata of that partition's offset.
 """
@@ -16,14 +16,18 @@ from streamkeep.consumer.member import Member
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
-from streamkeep.streams.engine.columns import copy_of
+from streamkeep.streams.engine.columns import Headers, copy_of
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.engine.offset_metadata import OffsetMetadata, amended, metadata_of
 from streamkeep.streams.engine.reach import feeding_topics
 from streamkeep.streams.engine.step import Role, Step
-from streamkeep.streams.errors import Refusal
+from streamkeep.streams.errors import Refusal, TopologyError
+from streamkeep.streams.published_types import field_types
 from streamkeep.streams.refusals import refuse
+from streamkeep.streams.runtime.loading import headers_before
 from streamkeep.streams.runtime.polling import Polled
+from streamkeep.streams.runtime.postgres_topics import is_of_source
+from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.topology.consent import how_to_accept, token_for
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.warning_codes import WarningCode, warn
@@ -50,8 +54,12 @@ class SourceWatch:
         """For each topic, the steps that count a row again when it is sent again."""
         for step in (each for each in graph.steps if each.role in _COUNTING):
             # A group emits only results that have changed, and with `records` a program sees the header.
-            for topic in feeding_topics(step, unless_through=("group_by", "records")):
+            for topic in feeding_topics(step, unless_through=("group_by", "records"), past_maps=True):
                 self._counting.setdefault(topic, []).append(step)
+        sources = (each for each in graph.steps if each.role is Role.SOURCE)
+        self._fields = {each.topic: set(field_paths(each.value.type)) for each in sources}
+        self._columns: dict[TopicPartition, set[str]] = {}
+        """The columns of the last captured row that was read."""
         self._deletions: dict[TopicPartition, DeletionWatch] = {}
         self._snapshots: dict[TopicPartition, int] = {}
         """It has only the partitions of which records have been read."""
@@ -61,6 +69,7 @@ class SourceWatch:
         now_ms = self._client.clock.now_ms()
         for each, at in offsets.items():
             known = metadata_of(at)
+            self._columns.pop(each, None)
             if each in unread or not at.offset:
                 self._snapshots.pop(each, None)
                 known = OffsetMetadata(compacted_end=await self._compacted_end(each), current_ms=now_ms)
@@ -81,6 +90,8 @@ class SourceWatch:
             offsets[batch.topic_partition].append(batch.offsets)
             if batch.topic_partition.topic in self._counting:
                 self._check_copies(batch)
+            if batch.headers and self._fields.get(batch.topic_partition.topic):
+                await self._check_columns(batch)
         for each, watch in self._deletions.items():
             if each in wanted and each in polled.positions:
                 position, lag = polled.positions[each]
@@ -122,6 +133,29 @@ class SourceWatch:
                 self._app,
             )
 
+    async def _check_columns(self, batch: ConsumedBatch) -> None:
+        """Stop before a field gets its default in every row, because its column has another name now."""
+        name, columns = batch.topic_partition, _columns_of(batch.headers.get(len(batch) - 1, ()))
+        if not columns or columns == self._columns.get(name):
+            return
+        fields, earlier = self._fields[name.topic], [_columns_of(batch.headers.get(0, ()))]
+        if name in self._columns:
+            earlier.append(self._columns[name])
+        elif batch.offsets[0] and not fields <= columns:
+            earlier.append(_columns_of(await headers_before(self._client, name, batch.offsets[0])))
+        for before in earlier:
+            gone, new = sorted(fields & before - columns), columns - before
+            token = token_for(self._app, name.topic, gone)
+            is_renamed = new - fields and len(gone) > len(new & fields)
+            if is_renamed and token not in self._environment.options.accepted:
+                raise TopologyError(
+                    f"the rows of '{name.topic}' have lost the columns {gone}, which the program reads, and "
+                    f"gained {sorted(new - fields)}, which it does not",
+                    advice="Give the stream's or table's value= a field with a default for each of the two "
+                    f"names, and use the one that is set. If nothing was renamed, {how_to_accept(token)}.",
+                )
+        self._columns[name] = columns
+
     def _check_copies(self, batch: ConsumedBatch) -> None:
         name = batch.topic_partition
         for index, headers in batch.headers.items():
@@ -140,10 +174,14 @@ class SourceWatch:
                     f"migration or `connect recopy`, and step '{step.name}' would count its rows again",
                     "To count each row once, use app.table(...).group_by(...).agg(...). To drop copied rows, "
                     'begin with .records().filter(lambda it: ("op", b"r") not in it.headers)'
-                    ".map(lambda it: it.value), but not after a TRUNCATE, a changed key or a custom "
-                    "transform, where the copy can also stand for unsent changes. If this copy only "
+                    ".map(lambda it: it.value, value=...), but not after a TRUNCATE, a changed key or a "
+                    "custom transform, where the copy can also stand for unsent changes. If this copy only "
                     f"resumes an interrupted first one, {how_to_accept(token)}.",
                     step.declared_at,
                 )
                 for step in self._counting[partition.topic]
             )
+
+
+def _columns_of(headers: Headers) -> set[str]:
+    return set(field_types(headers)) if is_of_source(dict(headers)) else set()

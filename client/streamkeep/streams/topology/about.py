@@ -14,6 +14,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from streamkeep.streams.engine.recounts import counted_topics
 from streamkeep.streams.engine.reducers import AggReducer, Aggregation
 from streamkeep.streams.engine.row_sink import RowSink
 from streamkeep.streams.engine.step import ACCUMULATING, STATEFUL, TABLES, Role, Step, underlying_table
@@ -226,6 +227,9 @@ class About(Struct):
     """The output topics that were added after the first start. Those of tables are filled."""
     row_outputs: dict[str, list[str]] = {}
     """The topics that `to_rows` writes, with the names of their key's columns."""
+    counted: list[str] = []
+    totals: list[str] = []
+    """These two are for other applications, as in `Application`."""
     output_origins: dict[str, OutputOrigins] = {}
     """Tells which of the tables' output topics were created again, and must therefore be filled."""
     key_forms: dict[str, RowKeys | None] = {}
@@ -280,6 +284,7 @@ class About(Struct):
 
 def about(layout: Layout) -> About:
     steps = layout.graph.steps
+    tables = (each for each in steps if each.role is Role.SINK and each.is_table)
     return About(
         VERSION,
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
@@ -296,6 +301,8 @@ def about(layout: Layout) -> About:
         whole_keys=True,
         table_outputs={each.topic: _table_output(each) for each in table_sinks(layout.graph)},
         row_outputs=row_outputs(layout.graph),
+        counted=sorted(counted_topics(steps)),
+        totals=sorted(it.topic for it in tables if underlying_table(it.inputs[0]).role is Role.AGGREGATE),
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
         needs_release=_NEW_DEFAULTS_RELEASE if any(map(_has_new_state, steps)) else UNSET,
         inherited=sorted(it.topic for it in steps if it.is_inherited and it.role in STATEFUL | {Role.SOURCE}),
