@@ -22,6 +22,7 @@ WRITERS = (
     "write_two_clusters",
     "write_tier",
     "write_history",
+    "write_deletions",
 )
 
 

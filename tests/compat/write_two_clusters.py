@@ -18,19 +18,21 @@ SIDES = ("east", "west")
 
 
 async def run_day(programs, folder, day, *, upgrade=False):
-    """The servers are killed at the end."""
+    """The programs keep their own files in `files`. The servers are killed at the end."""
+    (files := folder / "files").mkdir(exist_ok=True)
     async with KafkaCluster(folder / "east") as east, Cluster(folder / "west") as west:
         for cluster in (east, west) if upgrade else ():
             async with Admin(cluster.bootstrap) as admin:
                 await admin.upgrade_features()
         addresses = (east.bootstrap, west.bootstrap, east.kafka_bootstrap)
         for program in programs:
-            await run_program(program, day, *addresses)
+            await run_program(program, files, day, *addresses)
 
 
-async def run_program(program, *arguments):
+async def run_program(program, folder, *arguments):
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, program, *arguments),
+        cwd=folder,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
@@ -49,7 +51,7 @@ async def write(release, folder):
     await run_day(programs, folder, "monday")
     (release / "two-clusters.txt").write_text("".join(f"{each.name}\n" for each in programs))
     servers = [f"{side}/{server}" for side in SIDES for server in ("coordinator-1", "broker-1")]
-    pack(folder, servers, release, "two-clusters.tar.xz")
+    pack(folder, [*servers, "files"], release, "two-clusters.tar.xz")
 
 
 if __name__ == "__main__":

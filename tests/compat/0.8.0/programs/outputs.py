@@ -1,4 +1,4 @@
-"""Prints what the commands and options that are new in 0.8.0 answer.
+"""Prints what the commands and options that are new since 0.7.0 answer.
 
 It names the members that it prints, because a later release may add others.
 """
@@ -27,6 +27,7 @@ def show_backups(ask):
     ask("tier enable BUCKET --backup-interval 1h")
     ask("tier status", "enabled", "backup_interval_ms")
     ask("topic create orders --partitions 1 --set tier=on")
+    ask("topic add-partitions orders 2 --yes")
     ask("acl add User:* --operation export-users --cluster")
     ask("backup create --users", "is_empty", "is_partial", "predecessor")
     streamctl("backup list BUCKET", "is_empty", "is_partial", "predecessor")
@@ -36,6 +37,8 @@ def show_backups(ask):
 with Cluster(processes=True) as shop:
     ask = partial(streamctl, bootstrap=shop.bootstrap)
     ask("cluster health", "healthy", "problems")
+    ask("cluster health --no-strict", "healthy", "unchecked")
+    ask("acl check User:shop read --topic orders", "allowed")
     show_backups(ask)
 streamctl("cluster prepare production 192.0.2.1 --bucket file:///no/such/folder --backup-users", "kept")
 streamctl("cluster restore production --dry-run")

@@ -38,8 +38,9 @@ def takings(producer, bills):
 
 
 def monday(admin, producer):
-    for topic in ("calls", "chores", "bills", "takings"):
+    for topic in ("calls", "chores", "bills"):
         admin.create_topic(topic, partitions=1, settings={"retention_ms": -1})
+    admin.create_topic("takings", partitions=1, settings={"cleanup_policy": "compact"})
     admin.create_queue("calling", "calls")
     admin.set_queue_rate("calling", "500/m")
     producer.send_and_wait("calls", b"first")
