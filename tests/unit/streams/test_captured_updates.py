@@ -112,3 +112,39 @@ def test_a_change_that_does_not_reach_the_applications_own_topic_stops_its_aggre
     with pytest.raises(TopologyError, match="topic 'orders' has"), summing(read).test() as test:
         capture(test, b"c", 5)
         capture(test, op, cents)
+
+
+def forwarded(read):
+    """Return the headers with which another application passes an inserted row on."""
+    app = App("forwarder")
+    read(app).map(lambda it: it * 2).to("passed")
+    with app.test() as test:
+        capture(test, b"c", 5)
+        return list(test.records("passed")[0].headers)
+
+
+def sum_of(headers, read=orders):
+    with summing(read).test() as test:
+        test.send("orders", 10, key="1", at=1, headers=headers)
+        return test.read("out")[-1][1]["cents"]
+
+
+def test_an_aggregate_is_refused_if_another_application_keeps_its_rows_deletions_from_it():
+    with pytest.raises(TopologyError, match="passed on as a stream"):
+        sum_of(forwarded(orders))
+    assert sum_of(forwarded(orders), outbox) == 10
+
+
+@pytest.mark.parametrize("read", [outbox, lambda app: orders(app).records().map(lambda it: it.value)])
+def test_rows_that_another_application_takes_for_events_may_be_added_up(read):
+    assert sum_of(forwarded(read)) == 10
+
+
+def test_inserted_rows_may_be_added_up_behind_the_applications_own_topic():
+    def read(app):
+        orders(app).to("paid")
+        return app.stream("paid", key=str, value=int)
+
+    with summing(read).test() as test:
+        capture(test, b"c", 5)
+        assert test.read("out")[-1][1] == {"cents": 5}

@@ -233,8 +233,8 @@ class Source(Input):
     def _refuse_recounts(self, batch: ConsumedBatch) -> None:
         if self._recounts and any(REPLACEABLE_HEADER in each for each in batch.headers.values()):
             refuse(self._recounts)
-        for op, refusals in self._changes.items():
-            if any(is_captured_change(op, each) for each in batch.headers.values()):
+        for header, refusals in self._changes.items():
+            if any(is_captured_change(header, each) for each in batch.headers.values()):
                 refuse(refusals)
 
     def _values(self, batch: ConsumedBatch) -> Sequence[Any]:

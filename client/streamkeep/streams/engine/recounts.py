@@ -11,11 +11,16 @@ from streamkeep.streams.engine.reducers import FoldReducer
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.errors import Refusal
 
+Header = tuple[str, bytes]
+
 _AGGREGATING = (Role.WINDOW, Role.AGGREGATE)
 _REPLACING = (Role.TABLE, Role.PROCESS)
 """A table keeps only the latest result, and a process may well do the same."""
 _CHOOSING = ("group_by", "records", "process")
 """After these steps, the program has decided what a repeated row means."""
+_TAKING_CHANGES = (*_CHOOSING, "changes")
+NO_DELETIONS = ("streamkeep.deletions", b"omitted")
+"""Marks a captured row that a stream has passed on, so that its deletion will not follow it."""
 _UPDATE = (
     "an update",
     "would count the row again",
@@ -27,6 +32,12 @@ _DELETION = (
     "would keep counting the row",
     "If deleted rows still count, as in an outbox, add `| None` to the stream's value=, and filter None out. "
     "With a serializer or bytes, begin with .records().map(lambda it: it.value) instead.",
+)
+_PASSED_ON = (
+    "a copy",
+    "would miss its deletion, because it was passed on as a stream",
+    "The application that writes the topic must then read a table too. If rows are only inserted, give this "
+    "stream value=Order | None, and filter None out.",
 )
 
 
@@ -57,18 +68,33 @@ def refusals_of_replaceable_rows(topic: str, steps: Collection[Step]) -> Iterato
             )
 
 
-def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[bytes, list[Refusal]]:
-    """Return, by their header `op`, the changes of a captured row that would make a stream's totals wrong."""
-    chosen, topics = (*_CHOOSING, "changes"), {source.topic}
-    for sink in (it for it in steps if it.role is Role.SINK and not it.is_table):
-        if topics & feeding_topics(sink, chosen):  # A deletion or a filtered update never gets there.
+def omits_deletions(sink: Step) -> bool:
+    """Return whether a sink writes the records of a stream whose program never sees a tombstone."""
+    topics = () if sink.is_table else feeding_topics(sink, _TAKING_CHANGES)
+    sources = (it for it in sink.upstream() if it.role is Role.SOURCE and it.topic in topics)
+    return any(not (it.is_table or it.value.allows_none) for it in sources)
+
+
+def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[Header, list[Refusal]]:
+    """Return, by their header, the records of a captured row that would make a stream's totals wrong."""
+    sinks, topics = [it for it in steps if it.role is Role.SINK and not it.is_table], {source.topic}
+    for sink in sinks:
+        if topics & feeding_topics(
+            sink, _TAKING_CHANGES
+        ):  # A deletion or a filtered update never gets there.
             topics.add(sink.topic)
-    counting = [it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, chosen)]
+    counting = [
+        it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, _TAKING_CHANGES)
+    ]
     if source.is_table or not counting:
         return {}
-    changes = {b"u": _UPDATE} if source.value.allows_none else {b"u": _UPDATE, b"d": _DELETION}
+    changes = {("op", b"u"): _UPDATE}
+    if not source.value.allows_none:
+        changes["op", b"d"] = _DELETION
+        if not source.is_inherited and all(it.topic != source.topic for it in sinks):
+            changes[NO_DELETIONS] = _PASSED_ON
     return {
-        op: [
+        header: [
             Refusal(
                 f"topic '{source.topic}' has {change} of a database's row, and step '{step.name}' {harm}",
                 "To count each present row once, use app.table(...).group_by(...).agg(...), and group by the "
@@ -77,13 +103,13 @@ def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[byte
             )
             for step in counting
         ]
-        for op, (change, harm, otherwise) in changes.items()
+        for header, (change, harm, otherwise) in changes.items()
     }
 
 
-def is_captured_change(op: bytes, headers: Headers) -> bool:
-    """Return whether these are the headers of this kind of change, as the `postgres` source writes them."""
-    return ("op", op) in headers and "lsn" in dict(headers)
+def is_captured_change(header: Header, headers: Headers) -> bool:
+    """Return whether a record has this header, and stems from the `postgres` source."""
+    return header in headers and "lsn" in dict(headers)
 
 
 def rolled_up_window(step: Step) -> Step | None:

@@ -22,7 +22,7 @@ from streamkeep.streams.engine.columns import Columns, Headers, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.joins import JOINED, UNJOINED, is_captured, may_be_joined
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.recounts import repeats_windows
+from streamkeep.streams.engine.recounts import NO_DELETIONS, omits_deletions, repeats_windows
 from streamkeep.streams.engine.step import Role, Step, underlying_table
 from streamkeep.streams.engine.type_hints import with_type_hints
 from streamkeep.streams.engine.watermarks import Watermark
@@ -237,6 +237,10 @@ class Sink(Operator):
             step = step.inputs[0]
         return step.joins_tables
 
+    @cached_property
+    def _omits_deletions(self) -> bool:
+        return omits_deletions(self.step)
+
     def receive(self, batch: Columns, _side: int) -> None:
         self._write(self.step.topic, batch)
 
@@ -296,6 +300,10 @@ class Sink(Operator):
             headers = [[*it, JOINED] if is_captured(it) and JOINED not in it else it for it in headers]
         elif headers:
             headers = [[*it, UNJOINED] if is_captured(it) and may_be_joined(it) else it for it in headers]
+        if headers and self._omits_deletions:
+            headers = [
+                [*it, NO_DELETIONS] if is_captured(it) and NO_DELETIONS not in it else it for it in headers
+            ]
         if self._replaces_rows(batch):
             each_headers = headers or [()] * len(batch)
             headers = [it if REPLACEABLE_HEADER in it else [*it, REPLACEABLE_HEADER] for it in each_headers]
