@@ -39,7 +39,7 @@ async def deliver(cluster, registry, tmp_path):
     """Send an event that has `id`, `at` and one more field, run the sink anew, and return all its rows."""
     topic = await cluster.topic(partitions=1)
 
-    async def run(kind, subject, name, field, transform=MASK, more=()):
+    async def run(kind, subject, name, field, transform=MASK, *, more=()):
         row = {"id": "7", "at": "monday", field: "private"} | dict.fromkeys(more, "public")
         schema_id = registry.add(f"{topic}-{subject}", schema_of(kind, name, row), kind)
         value = await asyncio.to_thread(lambda: JsonWriter(registry.url).encoder(schema_id)(json.dumps(row)))
