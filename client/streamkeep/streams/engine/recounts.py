@@ -75,17 +75,19 @@ def omits_deletions(sink: Step) -> bool:
     return any(not (it.is_table or it.value.allows_none) for it in sources)
 
 
+def _aggregates_behind(source: Step, sinks: Iterable[Step], steps: Iterable[Step]) -> list[Step]:
+    """Return the steps that add up a source's records, also by way of the topics that `sinks` write."""
+    topics = {source.topic}
+    for sink in sinks:  # A deletion or a filtered update never gets to their topics.
+        if topics & feeding_topics(sink, _TAKING_CHANGES):
+            topics.add(sink.topic)
+    return [it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, _TAKING_CHANGES)]
+
+
 def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[Header, list[Refusal]]:
     """Return, by their header, the records of a captured row that would make a stream's totals wrong."""
-    sinks, topics = [it for it in steps if it.role is Role.SINK and not it.is_table], {source.topic}
-    for sink in sinks:
-        if topics & feeding_topics(
-            sink, _TAKING_CHANGES
-        ):  # A deletion or a filtered update never gets there.
-            topics.add(sink.topic)
-    counting = [
-        it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, _TAKING_CHANGES)
-    ]
+    sinks = [it for it in steps if it.role is Role.SINK and not it.is_table]
+    counting = _aggregates_behind(source, sinks, steps)
     if source.is_table or not counting:
         return {}
     changes = {("op", b"u"): _UPDATE}

@@ -297,17 +297,20 @@ class Sink(Operator):
 
     def _marked(self, batch: Columns) -> Sequence[Headers] | None:
         if (headers := batch.headers) and self._marks_joined_rows:
-            headers = [[*it, JOINED] if is_captured(it) and JOINED not in it else it for it in headers]
+            headers = _captured_with(JOINED, headers)
         elif headers:
             headers = [[*it, UNJOINED] if is_captured(it) and may_be_joined(it) else it for it in headers]
         if headers and self._omits_deletions:
-            headers = [
-                [*it, NO_DELETIONS] if is_captured(it) and NO_DELETIONS not in it else it for it in headers
-            ]
+            headers = _captured_with(NO_DELETIONS, headers)
         if self._replaces_rows(batch):
             each_headers = headers or [()] * len(batch)
             headers = [it if REPLACEABLE_HEADER in it else [*it, REPLACEABLE_HEADER] for it in each_headers]
         return headers
+
+
+def _captured_with(mark: tuple[str, bytes], headers: Sequence[Headers]) -> list[Headers]:
+    """Add the mark to those records that stem from a database's row."""
+    return [[*it, mark] if is_captured(it) and mark not in it else it for it in headers]
 
 
 class RoutingSink(Sink):

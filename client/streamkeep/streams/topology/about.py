@@ -282,9 +282,14 @@ class About(Struct):
         return f"streams-{sha256(data).hexdigest()[:12]}"
 
 
+def _running_totals(steps: Iterable[Step]) -> list[str]:
+    """Return the output topics that get each new total of a stream's aggregate."""
+    tables = (each for each in steps if each.role is Role.SINK and each.is_table)
+    return sorted(it.topic for it in tables if underlying_table(it.inputs[0]).role is Role.AGGREGATE)
+
+
 def about(layout: Layout) -> About:
     steps = layout.graph.steps
-    tables = (each for each in steps if each.role is Role.SINK and each.is_table)
     return About(
         VERSION,
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
@@ -302,7 +307,7 @@ def about(layout: Layout) -> About:
         table_outputs={each.topic: _table_output(each) for each in table_sinks(layout.graph)},
         row_outputs=row_outputs(layout.graph),
         counted=sorted(counted_topics(steps)),
-        totals=sorted(it.topic for it in tables if underlying_table(it.inputs[0]).role is Role.AGGREGATE),
+        totals=_running_totals(steps),
         corrected=sorted(it.name for it in steps if it.role is Role.WINDOW and it.config.window.lateness_ms),
         needs_release=_NEW_DEFAULTS_RELEASE if any(map(_has_new_state, steps)) else UNSET,
         inherited=sorted(it.topic for it in steps if it.is_inherited and it.role in STATEFUL | {Role.SOURCE}),
