@@ -135,6 +135,40 @@ def test_an_aggregate_is_refused_if_another_application_keeps_its_rows_deletions
     assert sum_of(forwarded(orders), outbox) == 10
 
 
+def grouped(value):
+    return lambda app: app.table("orders", key=str, value=value).group_by(lambda _: "all")
+
+
+def test_a_table_of_rows_that_lack_their_deletions_is_not_added_up_either():
+    with pytest.raises(TopologyError, match=r"passed on as a stream.*new topic"):
+        sum_of(forwarded(orders), grouped(int))
+    assert sum_of(forwarded(orders), grouped(int | None)) == 10
+    assert sum_of(forwarded(table), grouped(int)) == 10
+
+
+def test_a_table_of_rows_that_lack_their_deletions_may_be_looked_up():
+    app = App("a")
+    clicks = app.stream("clicks", key=str, value=int)
+    clicks.join(table(app), max, latest=True).agg(cents=total(int)).to("totals")
+    with app.test() as test:
+        test.send("orders", 10, key="1", at=1, headers=forwarded(orders))
+        test.send("clicks", 1, key="1", at=2)
+        test.end()
+        assert test.read("totals") == [("1", {"cents": 10})]
+
+
+@pytest.mark.parametrize(
+    "read",
+    [orders, lambda app: orders(app).window(tumbling("1h"), grace="1m")],
+    ids=["total", "window"],
+)
+def test_the_totals_of_captured_rows_are_not_marked_as_such_rows(read):
+    with summing(read).test() as test:
+        capture(test, b"c", 5)
+        test.end()
+        assert sum_of(list(test.records("out")[-1].headers), grouped(int)) == 10
+
+
 @pytest.mark.parametrize("read", [outbox, lambda app: orders(app).records().map(lambda it: it.value)])
 def test_rows_that_another_application_takes_for_events_may_be_added_up(read):
     assert sum_of(forwarded(read)) == 10

@@ -36,8 +36,9 @@ _DELETION = (
 _PASSED_ON = (
     "a copy",
     "would miss its deletion, because it was passed on as a stream",
-    "The application that writes the topic must then read a table too. If rows are only inserted, give this "
-    "stream value=Order | None, and filter None out.",
+    "The application that writes the topic must read a table too, and write it to a new topic, because this "
+    "one keeps the deleted rows. If no row is ever deleted, add `| None` to the value= with which you read "
+    "this topic, and in a stream filter None out.",
 )
 
 
@@ -84,17 +85,30 @@ def _aggregates_behind(source: Step, sinks: Iterable[Step], steps: Iterable[Step
     return [it for it in steps if it.role in _AGGREGATING and topics & feeding_topics(it, _TAKING_CHANGES)]
 
 
-def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[Header, list[Refusal]]:
-    """Return, by their header, the records of a captured row that would make a stream's totals wrong."""
-    sinks = [it for it in steps if it.role is Role.SINK and not it.is_table]
-    counting = _aggregates_behind(source, sinks, steps)
-    if source.is_table or not counting:
-        return {}
-    changes = {("op", b"u"): _UPDATE}
-    if not source.value.allows_none:
+def _groups_of(table: Step, steps: Iterable[Step]) -> list[Step]:
+    """Return the steps that aggregate the rows of a source table."""
+    groups = (it for it in steps if it.action == "group_by")
+    return [it for it in groups if table.topic in feeding_topics(it.inputs[0], _CHOOSING)]
+
+
+def _harmful_changes(source: Step, sinks: Iterable[Step]) -> dict[Header, tuple[str, str, str]]:
+    """A table follows updates and deletions itself, but only those that reach its topic."""
+    changes = {} if source.is_table else {("op", b"u"): _UPDATE}
+    if source.value.allows_none:
+        return changes
+    if not source.is_table:
         changes["op", b"d"] = _DELETION
-        if not source.is_inherited and all(it.topic != source.topic for it in sinks):
-            changes[NO_DELETIONS] = _PASSED_ON
+    if not source.is_inherited and all(it.topic != source.topic for it in sinks):
+        changes[NO_DELETIONS] = _PASSED_ON
+    return changes
+
+
+def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[Header, list[Refusal]]:
+    """Return, by their header, the records of a captured row that would make totals wrong."""
+    sinks = [it for it in steps if it.role is Role.SINK and not it.is_table]
+    counting = _groups_of(source, steps) if source.is_table else _aggregates_behind(source, sinks, steps)
+    if not counting:
+        return {}
     return {
         header: [
             Refusal(
@@ -105,7 +119,7 @@ def refusals_of_changed_rows(source: Step, steps: Collection[Step]) -> dict[Head
             )
             for step in counting
         ]
-        for header, (change, harm, otherwise) in changes.items()
+        for header, (change, harm, otherwise) in _harmful_changes(source, sinks).items()
     }
 
 
