@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from difflib import SequenceMatcher
@@ -14,6 +15,8 @@ from streamkeep.connect.settings.schema import suggestion
 from streamkeep.connect.settings.transforms import Cast, Drop, Keep, Mask, Rename, Route, Transform
 
 _Edit = Rename | Keep | Drop | Mask | Cast
+_BETWEEN_WORDS = re.compile(r"(?<=[^\W\d_])[-_ ](?=[^\W_])")
+"""Not at a name's ends or after a digit, because `_id` and `line_1_1` differ from `id` and `line_11`."""
 
 
 class Escape(NamedTuple):
@@ -35,11 +38,16 @@ def _for_topic(transforms: Sequence[Transform], topic: str | None) -> Iterator[T
         yield each
 
 
+def _folded(name: str) -> str:
+    """Return what `card_number`, `cardNumber` and `Card Number` have in common."""
+    return _BETWEEN_WORDS.sub("", name).casefold()
+
+
 def _readings(name: str, topic: str) -> set[str]:
-    """Return the fields, without case, that a name may mean: itself, a path's start, or a table's column."""
-    name = name.casefold()
+    """Return the folded fields that a name may mean: itself, a path's start, or a table's column."""
+    name = _folded(name)
     table, _, column = name.rpartition(".")
-    is_qualified = f".{topic.casefold()}".endswith(f".{table}")
+    is_qualified = f".{_folded(topic)}".endswith(f".{table}")
     return {name, name.partition(".")[0], column if is_qualified else name}
 
 
@@ -149,7 +157,7 @@ class FieldRules:
             return  # A custom transform can add or hide any field.
         for hidden in sorted(self.hidden - names - known):
             meant = _readings(hidden, topic)
-            for name in sorted(it for it in names - self._harmless if it.casefold() in meant):
+            for name in sorted(it for it in names - self._harmless if _folded(it) in meant):
                 if self.exposes(name):
                     raise Refused(
                         f"{hidden!r} hides nothing in {topic}, whose field {name!r} would be published: "

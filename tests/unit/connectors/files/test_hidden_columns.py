@@ -68,3 +68,16 @@ async def test_a_name_in_another_case_or_a_path_is_refused_rather_than_hide_noth
 async def test_a_field_may_have_a_dot_in_its_name(deliver):
     await deliver({"host": "a", "host.ip": "x"}, fields=["host.ip", "user.host"])
     await deliver({"host": "a", "port": 1}, fields=["host.ip"], unrelated=["port"])
+
+
+@pytest.mark.parametrize("kind", ["csv", "schema"])
+@pytest.mark.parametrize("field", ["cardNumber", "Card Number", "card-number"])
+async def test_a_name_whose_words_are_joined_otherwise_is_refused(deliver, field):
+    with pytest.raises(Refused, match=f"'card_number'.*'{field}'"):
+        await deliver({field: "x"}, fields=["card_number"])
+    await deliver({field: "x"}, fields=["card_number", field])
+
+
+@pytest.mark.parametrize("kind", ["csv", "schema"])
+async def test_an_absent_field_may_resemble_a_public_one(deliver):
+    await deliver({"id": 1, "phone": "x", "line_1_1": "x"}, fields=["_id", "id_", "phone_2", "line_11"])
