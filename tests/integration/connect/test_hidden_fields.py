@@ -88,6 +88,20 @@ async def test_check_names_an_unreadable_row_without_quoting_it(cluster, tmp_pat
         )
 
 
+@pytest.mark.parametrize("key", ["card", "total,Card"])
+async def test_a_files_source_refuses_to_mask_a_field_of_its_key(cluster, tmp_path, key):
+    (tmp_path / "a.csv").write_text("card,total\n4111-1111,3\n")
+    topic = await cluster.topic()
+    config = {"path": str(tmp_path), "topic": topic, "key": key, "settle_seconds": 0}
+    definition = {"name": topic, "connector": "files", "config": config}
+    for run in (check, run_once):
+        with pytest.raises(Refused, match=r"'card' .* keys"):
+            await run(cluster.bootstrap, definition | {"transform": MASK})
+    assert not await cluster.records(topic)
+    for transform in (MASK | {"type": "drop"}, [MASK, f"{__name__}:unwrapped"], MASK | {"fields": ["ssn"]}):
+        await check(cluster.bootstrap, definition | {"transform": transform})
+
+
 @pytest.fixture(params=["source", "sink"])
 async def deliver(request, cluster, define, tmp_path):
     """Add rows of plain JSON with these fields, run a masking connector anew, and return all its output."""

@@ -64,6 +64,8 @@ class FieldRules:
         self._harmless = self.hidden.union(
             *(it.unrelated for it in transforms if isinstance(it, Mask | Drop))
         )
+        self.are_built_in = all(isinstance(each, _Edit | Route) for each in transforms)
+        """Whether there is no custom transform, which could add or hide anything."""
         self._has_keep = any(isinstance(each, Keep) for each in transforms)
         self.kept = set(filter(self.exposes, self.named)) if self._has_keep else set()
 
@@ -153,8 +155,8 @@ class FieldRules:
 
         `names` has the fields of a record, and `known` those of the topic's earlier records.
         """
-        if not all(isinstance(each, _Edit | Route) for each in self._transforms):
-            return  # A custom transform can add or hide any field.
+        if not self.are_built_in:
+            return
         for hidden in sorted(self.hidden - names - known):
             meant = _readings(hidden, topic)
             for name in sorted(it for it in names - self._harmless if _folded(it) in meant):

@@ -94,6 +94,7 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
 
     async def check(self) -> None:
         """Parse the first chunk of each file, and raise Refused if a row would be rejected."""
+        self._check_key()
         self._require_path()
         files, selection = await asyncio.to_thread(self._list)
         layouts: list[Columns] = []
@@ -149,6 +150,7 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         once = self.context.once
         settle_s = (2 if once else 60) if self.settle_seconds is None else self.settle_seconds
         if self._scanner is None:
+            self._check_key()
             self._require_path()
             self._scanner = Scanner(
                 msgspec.convert(offset or {}, dict[str, Progress]), self.encoding, self, settle_s
@@ -173,6 +175,17 @@ class FilesSource(CsvOptions, Source[Offset], HasColumns):
         while scanner.suspicions:
             name, problem = scanner.suspicions.popitem()
             await self.context.notices.post(f"rotated:{name}", problem)
+
+    def _check_key(self) -> None:
+        """Raise Refused if a masked field would stay readable in the key. `drop` may only avoid a repeat."""
+        rules, key = FieldRules(self.context.transforms), {each.casefold() for each in self._key_fields}
+        exposed = [each for each in rules.hidden if rules.masks(each) and each.casefold() in key]
+        if exposed and rules.are_built_in:
+            raise Refused(
+                f"the field {min(exposed)!r} would be published in the records' keys, which `mask` does not "
+                "change. Choose another `key`, hide it with a custom transform, or remove it from the "
+                "transform's `fields`"
+            )
 
     def _require_path(self) -> None:
         self.context.policy.checked_file(str(self._root))
