@@ -74,3 +74,12 @@ async def test_a_default_hides_no_rename_and_stops_no_new_column(delivery, targe
     await capture(delivery, amount=7, tax=1, tip=2)
     with pytest.raises(Refused, match="'amount' but not 'total'"):
         await delivery.run()
+
+
+@pytest.mark.parametrize("target", ["sqlite"], indirect=True)
+async def test_the_advice_does_not_guess_which_of_several_columns_was_renamed(delivery, target):
+    """A wrong guess would overwrite the user's own column."""
+    target.sql("create table items (id int primary key, own int default 9, total int, tax int)")
+    await capture(delivery, amount=7, tax=1)
+    with pytest.raises(Refused, match=r"""but not 'own' or 'total'.*"amount" = "OLD_NAME" """):
+        await delivery.run()

@@ -133,8 +133,8 @@ def new_columns(
     return [_column(database, name, each, is_key=name in key) for name, each in wanted.items()]
 
 
-def abandoned_column(table: Table, rows: Sequence[tuple[Fields, Record]], new: Collection[str]) -> str | None:
-    """Return a column that a captured table with `new` fields lacks, and whose values would stay for good."""
+def abandoned_columns(table: Table, rows: Sequence[tuple[Fields, Record]], new: Collection[str]) -> list[str]:
+    """Return the columns that a captured table with `new` fields lacks, whose values would stay for good."""
     for fields, record in rows if table.key else ():
         if "lsn" in dict(record.headers) and not fields.keys().isdisjoint(new):
             # A large value that has not changed is absent, but its type is published.
@@ -142,11 +142,14 @@ def abandoned_column(table: Table, rows: Sequence[tuple[Fields, Record]], new: C
             # A column with a default is usually the user's own. But an added column comes last in its table,
             # so a new field before a known one was renamed.
             is_renamed = any(it in new and table.column_of(after) for it, after in pairwise(fields))
-            for name, column in table.columns.items():
-                is_own = column.is_generated or (column.has_default and not is_renamed)
-                if not (name in filled or name in table.key or is_own):
-                    return name
-    return None
+            if abandoned := [
+                name
+                for name, column in table.columns.items()
+                if not (name in filled or name in table.key or column.is_generated)
+                and (is_renamed or not column.has_default)
+            ]:
+                return abandoned
+    return []
 
 
 def _missing_fields(table: Table, rows: Sequence[tuple[Fields, Record]]) -> dict[str, _Field]:

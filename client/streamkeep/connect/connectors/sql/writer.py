@@ -33,7 +33,7 @@ from streamkeep.connect.connectors.sql.fitting import (
 from streamkeep.connect.connectors.sql.keys import in_quotes, other_row_key, wider_key
 from streamkeep.connect.connectors.sql.member_names import MemberNames
 from streamkeep.connect.connectors.sql.mysql import MysqlDialect
-from streamkeep.connect.connectors.sql.new_columns import abandoned_column, new_columns
+from streamkeep.connect.connectors.sql.new_columns import abandoned_columns, new_columns
 from streamkeep.connect.connectors.sql.offsets import OffsetTable
 from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
 from streamkeep.connect.connectors.sql.reading import READERS, TableReader
@@ -454,14 +454,16 @@ class Writer:
         if not (columns if table else rows):
             return False
         dialect.adapt_new_columns(name, columns, key)
-        if table and (old := abandoned_column(table, rows, [each.name for each in columns])):
+        if table and (gone := abandoned_columns(table, rows, [each.name for each in columns])):
             new, notes = columns[0].name, dialect.notes_for(name, columns)
             statements = [*_additions(connection, settings.schema, table, columns), *notes]
+            # A guess among several could make the transform overwrite a column of the user's own.
+            old, kept = " or ".join(map(repr, gone)), gone[0] if len(gone) == 1 else "OLD_NAME"
             raise Refused(
-                f"the captured table has the column {new!r} but not {old!r}, so {old!r} in the table {name} "
+                f"the captured table has the column {new!r} but not {old}, so {old} in the table {name} "
                 "would keep outdated values. If it was renamed, you can keep its name with a `rename` "
-                f"transform that has `fields = {{ {json.dumps(new)} = {json.dumps(old)} }}`. Otherwise drop "
-                f"{old!r} once the sink has caught up, unless you fill it yourself, and now run: "
+                f"transform that has `fields = {{ {json.dumps(new)} = {json.dumps(kept)} }}`. Otherwise drop "
+                f"{old} once the sink has caught up, unless you fill it yourself, and now run: "
                 + " ".join(f"{each};" for each in statements)
             )
         with without_timeout(connection):
