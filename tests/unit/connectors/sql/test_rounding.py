@@ -11,7 +11,7 @@ from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.datatypes.declarations import HINTS_HEADER
 
 CENTS, FLOAT, DOUBLE = ("numeric_out", (20 << 16 | 2) + 4), ("float4out", -1), ("float8out", -1)
-SECONDS, TIMESTAMP = ("timestamp_out", 0), ("timestamp_out", -1)
+SECONDS, TIMESTAMP, DATE = ("timestamp_out", 0), ("timestamp_out", -1), ("date_out", -1)
 NANOSECONDS, THIRD = b'"2024-03-25T10:00:00.123456789Z"', b"0." + b"3" * 28
 WHOLE_SECONDS, MINUTES, DAYS, YEARS = (
     ("interval_out", each) for each in (0x7FFF0000, 0x0C00FFFF, 0x0008FFFF, 0x0004FFFF)
@@ -50,6 +50,10 @@ def row(value, headers=()):
         (MINUTES, b'"01:30:20"'),
         (DAYS, b'"PT48H"'),
         (YEARS, b'"P18M"'),
+        (DATE, b'"2024-03-25T10:30:00"'),
+        (DATE, b'["2024-03-25", "2024-03-25 00:00:00.5Z"]'),
+        (DATE, b"1711360800000"),
+        ((*DATE, "%d.%m.%Y %H"), b'"25.03.2024 10"'),
     ],
 )
 def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, value):
@@ -77,6 +81,10 @@ def test_a_value_that_would_be_rounded_fails_until_the_advice_is_followed(kind, 
         (MINUTES, row(b'"P1M2DT5400S"')),
         (DAYS, row(b"5")),
         (YEARS, row(b'"P24M"')),
+        (DATE, row(b'["2024-03-25", 20240325, "infinity", "0044-03-15 BC"]')),
+        (DATE, row(b'"2024-03-25T00:00:00+02:00"')),
+        (DATE, row(b"1711324800000")),
+        ((*DATE, "days"), row(b"19807")),
     ],
 )
 def test_the_noise_of_floats_quotients_and_clocks_is_no_loss(kind, record):

@@ -59,6 +59,15 @@ def test_a_rejected_record_leaves_rows_and_offset_as_they_were(file, kind):
     assert file.sql("select id from t union all select next_offset from streamkeep_offsets") == [(0,)]
 
 
+def test_a_date_column_cuts_off_a_time_only_if_it_may_round(file):
+    file.sql("create table t (id int primary key, day date)")
+    record = Record("t", b'{"day": "2024-03-25T10:30:00"}', b"1")
+    with pytest.raises(Rejected, match="would round the value in column 'day'"):
+        write(file, record)
+    write(file, record, rounded_columns=["day"])
+    assert file.sql("select day from t") == [("2024-03-25",)]
+
+
 def test_routed_records_reach_their_own_tables(file):
     records = Record("shop.a", b'{"n": 1}', b'"x"'), Record("shop.b-c", b'{"n": 2}', b'"y"')
     write(file, *records, table="{table}", auto_create=True, key=["id"], key_format="json")

@@ -14,6 +14,7 @@ import msgspec
 from streamkeep.connect.connectors.sql.dialect import binary_of, decimal_of, float_of
 from streamkeep.connect.connectors.sql.rounding import (
     Rounds,
+    exceeds_date,
     exceeds_double,
     exceeds_float,
     exceeds_scale,
@@ -168,6 +169,8 @@ def _time_in(zone: datetime.tzinfo, time_format: str | None, value: bytes) -> da
 def _rounding(declared: Declaration, time_format: str | None) -> Rounds | None:
     if declared.type in _TIME_TYPES:
         return time_rounding(declared.second_digits, time_format)
+    if declared.type == "date":
+        return partial(exceeds_date, time_format)
     if declared.type == "decimal":
         return partial(exceeds_scale, declared.scale)
     return {"float": exceeds_float, "double": exceeds_double}.get(declared.type)

@@ -30,6 +30,8 @@ _FLOAT_DIGITS = 9
 _DOUBLE_DIGITS = 15
 _QUOTIENT_DIGITS = 28
 _BEYOND_MICROSECONDS = re.compile(rb"(?<=:\d\d[.,]\d{6})\d+")
+_PLAIN_DATE = re.compile(rb'"\d{4}-\d\d-\d\d"')
+_AFTER_MIDNIGHT = re.compile(rb"\dT[0:.]*[1-9]")
 _CLOCK = re.compile(r"(\d+):(\d\d)(?::(\d\d(?:\.\d+)?))?")
 _MONTH, _DAY, _HOUR, _MINUTE, _SECOND = (1 << 16 + bit for bit in (1, 3, 10, 11, 12))
 """The bits of an interval's `atttypmod` for the units that it keeps."""
@@ -89,6 +91,8 @@ def postgresql_rounding(output: str, modifier: int, time_format: str | None = No
         return partial(exceeds_scale, scale)
     if output in _TIME_OUTPUTS:
         return time_rounding(modifier if modifier >= 0 else _MICROSECOND_DIGITS, time_format)
+    if output == "date_out":
+        return partial(exceeds_date, time_format)
     if output == "interval_out" and modifier >= 0:
         return partial(_exceeds_interval, modifier)
     return {"float4out": exceeds_float, "float8out": exceeds_double}.get(output)
@@ -103,6 +107,13 @@ def time_rounding(second_digits: int, time_format: str | None) -> Rounds:
         return excess.search(value) is not None
 
     return rounds
+
+
+def exceeds_date(time_format: str | None, value: bytes) -> bool:
+    """Return whether a time is not midnight in its own zone, which is how many programs write a date."""
+    if not time_format and _PLAIN_DATE.fullmatch(value):
+        return False
+    return _AFTER_MIDNIGHT.search(_SCALAR.sub(partial(_as_iso, time_format), value)) is not None
 
 
 def _as_iso(time_format: str | None, found: re.Match[bytes]) -> bytes:

@@ -19,7 +19,7 @@ from streamkeep.connect.connectors.sql.dialect import (
     float_of,
     integer_of,
 )
-from streamkeep.connect.connectors.sql.rounding import exceeds_double, exceeds_sqlite_numeric
+from streamkeep.connect.connectors.sql.rounding import exceeds_date, exceeds_double, exceeds_sqlite_numeric
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Table, text_of
 from streamkeep.datatypes.times import format_of, iso_text, read_date, read_time, read_time_of_day
 
@@ -63,7 +63,10 @@ class SqliteDialect(Dialect):
             return column._replace(convert=_untyped, kind="untyped")
         if declared in ("JSON", "JSONB"):
             return column._replace(convert=bytes.decode, kind="json")
-        convert = _converter_of(declared, format_of(self._time_formats, name))
+        time_format = format_of(self._time_formats, name)
+        convert = _converter_of(declared, time_format)
+        if declared == "DATE":
+            return column._replace(convert=convert, kind="scalar", rounds=partial(exceeds_date, time_format))
         rounds = exceeds_double if convert is float_of else None
         return column._replace(
             convert=convert,
