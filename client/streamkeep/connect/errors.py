@@ -44,3 +44,12 @@ def rewrite_advice(sink: str) -> str:
         "(with its file instead of its name if `connect run` started it), provided that its topics still "
         "have all the rows"
     )
+
+
+def split_field(field: str, alias: str, place: str, sink: str, preparation: str = "") -> Refused:
+    """Return the error for a field whose values were stored under two names before an alias joined them."""
+    return Refused(
+        f"the field {field!r} got the alias {alias!r} after it was renamed, so {place} has its values under "
+        f"two names. To join them, {rewrite_advice(sink)}.{preparation} Otherwise register a version without "
+        "the alias, and query both names"
+    )

@@ -30,6 +30,8 @@ class FieldChanges(NamedTuple):
     """Returns the other names that a nested field has had. Only sinks that trace schemas get it."""
     earlier_names: Callable[[FieldPath], Sequence[str]] | None = None
     """For those sinks, returns those of a field's other names that appeared before its present one."""
+    late_aliases: Callable[[FieldPath], Sequence[str]] = lambda _path: ()
+    """For those sinks, returns the aliases that a field got only after a version that had renamed it."""
 
     def renamed(self, names: Mapping[str, str]) -> FieldChanges:
         """Return the changes after a user has given fields these new names, which replace earlier ones."""
@@ -42,6 +44,7 @@ class FieldChanges(NamedTuple):
         return self._replace(
             nested_aliases=nested and (lambda path: nested(before(path))),
             earlier_names=older and (lambda path: older(before(path))),
+            late_aliases=lambda path: self.late_aliases(before(path)),
             aliases={name: each for name, each in self.aliases.items() if name not in names},
             written_as={name: each for name, each in self.written_as.items() if name not in names},
             added=[names.get(name, name) for name in self.added],

@@ -98,3 +98,36 @@ async def test_rows_of_several_record_types_say_which_they_are(send, target, is_
         target.sql("create table items (id bigint primary key, cents bigint)")
     await send((1, payment, {"cents": 5}), (2, refund, {"cents": 5}))
     assert target.sql("select _record_type from items order by id") == [("shop.Payment",), ("shop.Refund",)]
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+@pytest.mark.parametrize("has_split", [False, True])
+async def test_a_late_alias_stops_a_table_that_has_split_the_field(
+    send, target, delivery, is_member, has_split
+):
+    def order(number, field, value):
+        schema, value = avro("M", field | {"default": 0}), {field["name"]: value}
+        if is_member:
+            return number, avro("O", {"name": "m", "type": schema}), {"m": value}
+        return number, schema, value
+
+    await send(order(1, {"name": "a"}, 1), order(2, {"name": "a"}, 50))
+    forgotten, mended = order(2, {"name": "b"}, 2), order(3, {"name": "b", "aliases": ["a"]}, 4)
+    if has_split:
+        await send(forgotten)
+        with pytest.raises(Refused, match=r"'b' got the alias 'a'.*empty its tables") as stop:
+            await send(mended)
+        target.sql("truncate items", *re.findall("ALTER TABLE .*?;", str(stop.value)))
+        await testing.delete(delivery.cluster.bootstrap, delivery.definition)
+    await send(forgotten, mended)
+    name = "b" if has_split else "a"
+    total = f"sum((m -> '{name}')::int)" if is_member else f"sum({name})"
+    assert target.sql(f"select {total} from items") == [(7,)]
+
+
+async def test_a_late_alias_does_not_stop_a_table_whose_new_column_was_filled(send, target):
+    await send((1, avro("O", {"name": "a"}), {"a": 1}))
+    await send((2, avro("O", {"name": "b", "default": 0}), {"b": 2}))
+    target.sql("update items set b = a where b is null")
+    await send((3, avro("O", {"name": "b", "aliases": ["a"]}), {"b": 4}))
+    assert target.sql("select sum(b) from items") == [(7,)]

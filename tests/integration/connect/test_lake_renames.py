@@ -121,3 +121,17 @@ async def test_a_rewritten_folder_has_the_last_names_of_fields_that_have_swapped
     await deliver(record("Sale", "ba", "c"), "AVRO", {"b": 3, "c": 30}, "would share the column")
     rows = await deliver(record("Sale", "b", "ac"), "AVRO", {"b": 4, "a": 40})
     assert rows.select("b, c").fetchall() == [(1, 10), (2, 20), (3, 30), (4, 40)]
+
+
+@pytest.mark.parametrize("keeps_alias", [True, False])
+async def test_a_late_alias_stops_a_folder_that_has_split_the_field(deliver, keeps_alias):
+    await deliver(record("Sale", "a"), "AVRO", {"a": 1})
+    await deliver(record("Sale", "b"), "AVRO", {"b": 2})
+    if keeps_alias:
+        rows = await deliver(record("Sale", "ba"), "AVRO", {"b": 4}, "'b' got the alias 'a'")
+        assert rows.select("b").fetchall() == [(1,), (2,), (4,)]
+    else:
+        with pytest.raises(Refused, match="a version without the alias"):
+            await deliver(record("Sale", "ba"), "AVRO", {"b": 4})
+        rows = await deliver(record("Sale", "b", "c"), "AVRO", {"b": 8, "c": 0})
+        assert rows.select("a, b").fetchall() == [(1, None), (None, 2), (None, 4), (None, 8)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -57,7 +57,10 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any], usual: Sequen
         other_names = cache(partial(_shared_names, fields, siblings))
         aliases = {it.name: others for it in fields if (others := other_names((it.name,)))}
         earlier_names = cache(partial(_earlier_names, fields))
-        return FieldChanges(aliases, nested_aliases=other_names, earlier_names=earlier_names)
+        late = cache(partial(_late_aliases, fields, siblings))
+        return FieldChanges(
+            aliases, nested_aliases=other_names, earlier_names=earlier_names, late_aliases=late
+        )
 
     def changes(payload: bytes) -> FieldChanges:
         found, traced = reader.changes(payload), names_in(reader.type_name(payload))
@@ -65,6 +68,7 @@ def tracing_all(reader: Reader, own: Any, versions: Sequence[Any], usual: Sequen
             aliases={**found.aliases, **traced.aliases},
             nested_aliases=traced.nested_aliases,
             earlier_names=traced.earlier_names,
+            late_aliases=traced.late_aliases,
         )
 
     return reader._replace(changes=changes) if len({*map(id, (*versions, *usual))}) > 1 else reader
@@ -77,6 +81,8 @@ class _Field(NamedTuple):
     marks: set[str]
     """What identifies it in other versions: its name and aliases in Avro, and its number in Protobuf."""
     inner: Callable[[], list[_Field]]
+    beside: Container[str] = ()
+    """In Avro, the names of all fields of its record."""
 
 
 def _history(fields: list[_Field], path: FieldPath) -> tuple[list[_Field], set[str]]:
@@ -93,6 +99,19 @@ def _history(fields: list[_Field], path: FieldPath) -> tuple[list[_Field], set[s
 def _earlier_names(fields: list[_Field], path: FieldPath) -> list[str]:
     names = [each.name for each in _history(fields, path)[0]]
     return list(dict.fromkeys(names[: names.index(path[-1])])) if path[-1] in names else []
+
+
+def _late_aliases(fields: list[_Field], siblings: list[list[_Field]], path: FieldPath) -> list[str]:
+    """Return the field's aliases whose data some version has read as that of another field."""
+    same, name = _history(fields, path)[0], path[-1]
+    aliases = next((each.marks for each in reversed(same) if each.name == name), set()) - {name}
+    if len(path) == 1:  # Another record type may still fill the column of that name.
+        aliases = {it for it in aliases if not any(each and it in each[-1].beside for each in siblings)}
+    late: set[str] = set()
+    for index, field in enumerate(same):
+        if earlier := {it.name for it in same[:index] if it.name in aliases and field.name not in it.beside}:
+            late |= earlier - _linked(field.name, [it.marks for it in same[: index + 1]])
+    return sorted(late)
 
 
 def _other_names(fields: list[_Field], path: FieldPath) -> list[str]:
@@ -135,7 +154,12 @@ def _avro_records(schema: Type) -> list[Type]:
 
 def _avro_fields(schema: Type) -> list[_Field]:
     return [
-        _Field(name, {name, *(set(field.aliases) - record.fields.keys())}, partial(_avro_fields, field.type))
+        _Field(
+            name,
+            {name, *(set(field.aliases) - record.fields.keys())},
+            partial(_avro_fields, field.type),
+            record.fields,
+        )
         for record in _avro_records(schema)
         for name, field in record.fields.items()
     ]

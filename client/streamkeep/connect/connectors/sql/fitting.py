@@ -67,6 +67,19 @@ def taken_column(table: Table, entry: Entry, record: Record) -> tuple[str, str] 
     return None
 
 
+def split_columns(table: Table, entry: Entry, record: Record) -> Iterator[tuple[str, str, str]]:
+    """Yield each field whose alias came late, the column that it fills, and the other one of that alias."""
+    if isinstance(record, DecodedRecord) and (fields := entry.fields):
+        for name, aliases in record.value_changes.aliases.items():
+            for alias in record.value_changes.late_aliases((name,)):
+                own = {it: column for it in (name, *aliases) if (column := table.column_of(it))}
+                others = [
+                    column for it, column in own.items() if it != alias and (it in fields or alias in fields)
+                ]
+                if alias in own and others:
+                    yield name, others[0], own[alias]
+
+
 def with_written_names(table: Table, entry: Entry, record: Record) -> Entry:
     """Where a table has columns for both names of a field, also fill the one that the writer has used."""
     if not (isinstance(record, DecodedRecord) and (fields := entry.fields)) or record.value_changes.is_final:

@@ -8,12 +8,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
 
 from streamkeep.connect.connectors.sql.rows import Entry, Table, split_fields
-from streamkeep.connect.errors import Refused, rewrite_advice
+from streamkeep.connect.errors import Refused, rewrite_advice, split_field
 from streamkeep.connect.records import DecodedRecord, Record
 from streamkeep.datatypes.declarations import ColumnType, published_types
 from streamkeep.datatypes.field_changes import NO_CHANGES, FieldChanges, FieldPath
@@ -69,18 +70,28 @@ class MemberNames:
         for name, column_type in published.members.items():
             column = next(filter(None, map(table.column_of, (name, *changes.aliases.get(name, ())))), None)
             if column and table.columns[column].kind == "json":
-                choose = partial(self._choose, has_member, (table.name, column))
+                choose = partial(self._choose, (has_member, table.name, column))
                 plans[name] = _plan(column_type, (name,), "$", changes, choose)
         return {name: each for name, each in plans.items() if each != _UNCHANGED}
 
     def _choose(
-        self, has_member: HasMember, target: tuple[str, str], within: str, names: list[str], reused: list[str]
+        self,
+        target: tuple[HasMember, str, str],
+        within: str,
+        names: list[str],
+        reused: list[str],
+        late: list[str],
     ) -> str:
-        """`reused` are earlier names of the member that other fields have now."""
-        table, column = target
-        if (place := (table, column, within, *names, *reused)) not in self._chosen:
+        """`reused` are earlier names that other fields have now, and `late` its late aliases."""
+        has_member, table, column = target
+        if (place := (table, column, within, *names, *reused, *late)) not in self._chosen:
             stored = (each for each in (*names, *reused) if has_member(table, column, _step(within, each)))
-            self._chosen[place] = next(stored, names[0])
+            found = list(stored if late else islice(stored, 1))
+            if len(found) > 1 and (split := [each for each in found if each in late]):
+                raise split_field(
+                    names[0], split[0], f"the column {column!r} of the table {table}", self._sink
+                )
+            self._chosen[place] = found[0] if found else names[0]
         if (chosen := self._chosen[place]) in reused:
             raise Refused(
                 f"in the column {column!r} of the table {table}, the member {_step(within, chosen)} has the "
@@ -95,7 +106,7 @@ def _plan(
     path: FieldPath,
     within: str,
     changes: FieldChanges,
-    choose: Callable[[str, list[str], list[str]], str],
+    choose: Callable[[str, list[str], list[str], list[str]], str],
 ) -> _Plan:
     """`path` has the record's names, and `within` is the same place in the table's documents."""
     if column_type.kind in ("list", "map"):
@@ -111,7 +122,8 @@ def _plan(
         aliases = [each for each in changes.nested_aliases((*path, name)) if each not in taken]
         earlier = changes.earlier_names((*path, name)) if changes.earlier_names else ()
         reused = [each for each in earlier if each in types]
-        if (stored := choose(within, [name, *aliases], reused) if aliases or reused else name) != name:
+        late = [each for each in changes.late_aliases((*path, name)) if each in aliases]
+        if (stored := choose(within, [name, *aliases], reused, late) if aliases or reused else name) != name:
             names[name] = stored
         if (inner := _plan(member_type, (*path, name), _step(within, stored), changes, choose)) != _UNCHANGED:
             members[name] = inner

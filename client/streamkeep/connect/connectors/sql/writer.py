@@ -25,6 +25,7 @@ from streamkeep.connect.connectors.sql.fitting import (
     fitted,
     for_new_table,
     record_type_of,
+    split_columns,
     taken_column,
     unfilled_columns,
     with_record_type,
@@ -54,7 +55,7 @@ from streamkeep.connect.connectors.sql.rows import (
 )
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
-from streamkeep.connect.errors import rewrite_advice
+from streamkeep.connect.errors import rewrite_advice, split_field
 from streamkeep.connect.records import are_rows
 
 log = logging.getLogger(__name__)
@@ -78,6 +79,8 @@ class Writer:
         self._unfilled: set[tuple[str, str, str]] = set()
         self._without_quotes: set[str] = set()
         """The tables that were found to have no key in quotes."""
+        self._whole: set[tuple[str, str, str]] = set()
+        """Each table and pair of columns that a late alias has joined, and that were found to agree."""
         self._member_names = MemberNames(context.name)
         self._record_types: dict[str, set[str]] = defaultdict(set)
         """By table."""
@@ -397,12 +400,30 @@ class Writer:
         self._warn_of_unfilled_columns(table, entries, records)
         entries = self._member_names.fitted(table, entries, records, self._dialect(connection).has_member)
         entries = [fitted(table, each, records[each.position], adds_columns=adds) for each in entries]
+        for split in {it for each in entries for it in split_columns(table, each, records[each.position])}:
+            self._check_whole(connection, name, *split)
         if adds:
             self._reject_taken_columns(connection, table, entries, records)
             self._record_types[name].update(record_type_of(records[each.position]) for each in entries)
             if len(self._record_types[name] - {""}) > 1:  # The table may lack the column, and gets it now.
                 entries = [with_record_type(each, records[each.position]) for each in entries]
         return [with_written_names(table, each, records[each.position]) for each in entries]
+
+    def _check_whole(self, connection: sa.Connection, name: str, field: str, new: str, old: str) -> None:
+        """Raise Refused if the column `old` has values of the field that the column `new` lacks."""
+        if (name, new, old) in self._whole:
+            return
+        table = sa.table(name, sa.column(new), sa.column(old), schema=self._settings.schema)
+        now, before = (sa.cast(each, sa.Text) for each in table.c)
+        lacking = sa.select(before).where(before.is_not(None), before.is_distinct_from(now)).limit(1)
+        with without_timeout(connection):
+            is_split = connection.scalar(lacking) is not None
+        if is_split:
+            names = connection.dialect.identifier_preparer
+            drop = f"ALTER TABLE {names.format_table(table)} DROP COLUMN {names.quote(old)};"
+            advice = f" Or fill the column {new!r} yourself. In both cases, then run: {drop}"
+            raise split_field(field, old, f"the table {name}", self._context.name, advice)
+        self._whole.add((name, new, old))
 
     def _reject_taken_columns(
         self, connection: sa.Connection, table: Table, entries: Sequence[Entry], records: Sequence[Record]

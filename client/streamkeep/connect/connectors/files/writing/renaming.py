@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.files.writing.folder_columns import FolderColumns
-from streamkeep.connect.errors import rewrite_advice
+from streamkeep.connect.errors import rewrite_advice, split_field
 from streamkeep.datatypes.declarations import ANY, ColumnType, struct_type
 from streamkeep.datatypes.field_changes import FieldChanges, FieldPath
 from streamkeep.datatypes.inference import type_of
@@ -88,6 +88,7 @@ class Renaming:
         if self._changes.is_final:
             _check_unchanged(columns, path)
         self._check_distinct(columns, path)
+        self._check_whole(columns, aliases, path, parent)
         for name, column in columns.items():
             known[*parent, name] = column
             for alias in aliases[name]:
@@ -96,9 +97,7 @@ class Renaming:
 
     def _aliases(self, path: FieldPath, name: str, siblings: Container[str]) -> Sequence[str]:
         """A name that a sibling has now comes last, and counts only if this field has had it before."""
-        changes = self._changes
-        if changes.wrapper and path[:1] == (changes.wrapper,):
-            path = path[1:]
+        changes, path = self._changes, self._unwrapped(path)
         if not path:
             others = changes.aliases.get(name, ())
         else:
@@ -106,6 +105,25 @@ class Renaming:
         earlier = changes.earlier_names((*path, name)) if changes.earlier_names else others
         taken = [each for each in others if each in siblings and each in earlier]
         return [each for each in others if each not in siblings] + taken
+
+    def _unwrapped(self, path: FieldPath) -> FieldPath:
+        return path[1:] if self._changes.wrapper and path[:1] == (self._changes.wrapper,) else path
+
+    def _check_whole(
+        self,
+        columns: dict[str, str],
+        aliases: Mapping[str, Sequence[str]],
+        path: FieldPath,
+        parent: FieldPath,
+    ) -> None:
+        """Raise Refused if the folder has two columns for a field, because its alias came too late."""
+        known = self._folder.names
+        for name in filter(aliases.get, columns):
+            others = {column for each, column in columns.items() if each != name}
+            own = {known.get((*parent, each)) for each in (name, *aliases[name])} - {None, *others}
+            for alias in self._changes.late_aliases((*self._unwrapped(path), name)):
+                if len(own) > 1 and known.get((*parent, alias)) in own:
+                    raise split_field(".".join((*path, name)), alias, "the folder", self._sink)
 
     def _check_distinct(self, columns: dict[str, str], path: FieldPath) -> None:
         owners: dict[str, str] = {}
