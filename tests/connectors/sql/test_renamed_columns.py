@@ -83,3 +83,33 @@ async def test_the_advice_does_not_guess_which_of_several_columns_was_renamed(de
     await capture(delivery, amount=7, tax=1)
     with pytest.raises(Refused, match=r"""but not 'own' or 'total'.*"amount" = "OLD_NAME" """):
         await delivery.run()
+
+
+@on_both
+@pytest.mark.parametrize("is_same_batch", [False, True])
+async def test_a_default_hides_no_rename_of_the_last_column(delivery, target, is_same_batch):
+    target.sql("create table items (id int primary key, own int default 9, total int default 0)")
+    await capture(delivery, total=5)
+    if not is_same_batch:
+        await delivery.run()
+    for name in ("amount", "net"):
+        await capture(delivery, **{name: len(name)})
+        with pytest.raises(Refused, match=f"'{name}' but not 'total', so") as error:
+            await delivery.run()
+        fields = tomllib.loads(re.search("`(fields = .*?)`", str(error.value))[1])
+        delivery.definition.setdefault("transform", []).append({"type": "rename", **fields})
+        await delivery.run()
+        assert delivery.rows() == [(1, 9, len(name))]
+
+
+@pytest.mark.parametrize("target", ["sqlite"], indirect=True)
+async def test_an_added_column_stops_nothing_beside_an_own_one_that_replaces_a_dropped_field(
+    delivery, target
+):
+    target.sql("create table items (id int primary key, own int default 9, total int default 0)")
+    delivery.definition["transform"] = {"type": "drop", "fields": ["own"]}
+    await capture(delivery, own=1, total=5)
+    await delivery.run()
+    await capture(delivery, own=1, total=5, tax=2)
+    await delivery.run()
+    assert delivery.rows() == [(1, 9, 5, 2)]

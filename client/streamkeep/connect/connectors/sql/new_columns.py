@@ -133,23 +133,56 @@ def new_columns(
     return [_column(database, name, each, is_key=name in key) for name, each in wanted.items()]
 
 
-def abandoned_columns(table: Table, rows: Sequence[tuple[Fields, Record]], new: Collection[str]) -> list[str]:
-    """Return the columns that a captured table with `new` fields lacks, whose values would stay for good."""
+class NeedsEarlierRecordsError(Exception):
+    """Only the records before a batch can tell whether a column is the user's own."""
+
+
+def abandoned_columns(
+    table: Table,
+    rows: Sequence[tuple[Fields, Record]],
+    new: Collection[str],
+    earlier: Sequence[Record] | None,
+) -> list[str]:
+    """Return the columns that a captured table with `new` fields lacks, whose values would stay for good.
+
+    `earlier` are some records that the sink has written, or None if they have not been read.
+    """
+    written = None
     for fields, record in rows if table.key else ():
         if "lsn" in dict(record.headers) and not fields.keys().isdisjoint(new):
             # A large value that has not changed is absent, but its type is published.
             filled = set(map(table.column_of, {*fields, *(published_types(record.headers) or ANY).members}))
-            # A column with a default is usually the user's own. But an added column comes last in its table,
-            # so a new field before a known one was renamed.
-            is_renamed = any(it in new and table.column_of(after) for it, after in pairwise(fields))
-            if abandoned := [
+            unfilled = [
                 name
                 for name, column in table.columns.items()
                 if not (name in filled or name in table.key or column.is_generated)
-                and (is_renamed or not column.has_default)
-            ]:
+            ]
+            # A column with a default is the user's own, unless records have filled it. But an added column
+            # comes last in its table, so a new field before a known one was renamed.
+            is_renamed = any(it in new and table.column_of(after) for it, after in pairwise(fields))
+            if abandoned := [it for it in unfilled if is_renamed or not table.columns[it].has_default]:
                 return abandoned
+            if unfilled:
+                if earlier is None:
+                    raise NeedsEarlierRecordsError
+                written = written or _written_columns(table, [*earlier, *(each for _, each in rows)])
+                if abandoned := [it for it in unfilled if (_source_of(record), it) in written]:
+                    return abandoned
     return []
+
+
+def _written_columns(table: Table, records: Sequence[Record]) -> set[tuple[bytes | None, str | None]]:
+    """Return the columns that each captured table has filled. Several may be routed to one copy."""
+    names = {
+        (_source_of(each), name)
+        for each in records
+        for name in (published_types(each.headers) or ANY).members
+    }
+    return {(source, table.column_of(name)) for source, name in names}
+
+
+def _source_of(record: Record) -> bytes | None:
+    return dict(record.headers).get("source")
 
 
 def _missing_fields(table: Table, rows: Sequence[tuple[Fields, Record]]) -> dict[str, _Field]:

@@ -13,18 +13,23 @@ from typing import TypeVar
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.connect import Partition, Range, Record, TransactionalSink
 from streamkeep.connect.connectors.sql.engine import translated_errors
+from streamkeep.connect.connectors.sql.new_columns import NeedsEarlierRecordsError
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.verification import SinkTable, UncreatedTable
 from streamkeep.connect.connectors.sql.writer import Writer
 from streamkeep.connect.schemas import check_registry
 from streamkeep.connect.second_copies import TableRun
-from streamkeep.connect.settings.transforms import Transform
+from streamkeep.connect.settings.transforms import Drop, Keep, Rename, Route, Transform
+from streamkeep.connect.tasks.dead_letters import transform_all
 from streamkeep.connect.verification.tables import ComparedTable
+from streamkeep.consumer.consumer import Consumer
 from streamkeep_common.seams.real.workers import RealWorker, RealWorkers
 
 T = TypeVar("T")
 
 _CLOSE_TIMEOUT_S = 2
+_EARLIER_OFFSETS = 100
+"""How far to look back for a row, past tombstones and the markers of transactions."""
 
 
 @dataclass
@@ -116,8 +121,32 @@ class Sql(Settings, TransactionalSink):
     async def write_range(self, span: Range, records: Sequence[Record]) -> None:
         try:
             await self._run(lambda writer: writer.write(span, records))
+        except NeedsEarlierRecordsError:
+            earlier = await self._earlier_records(span.partition)
+            await self._run(lambda writer: writer.write(span, records, earlier))
         finally:  # A table is created even if its first write fails.
             await self._post_notices()
+
+    async def _earlier_records(self, partition: Partition) -> list[Record]:
+        """Return the headers of the last records written from each partition of a topic, as tombstones."""
+        ends = {
+            (partition.topic, number): offset
+            for (topic_id, number), offset in (await self._run(Writer.stored_offsets)).items()
+            if topic_id == partition.topic_id and offset
+        }
+        if not ends:
+            return []
+        async with Consumer(self.context.client, reset="earliest") as consumer:
+            # A forced recovery can leave a stored offset beyond the end.
+            ends = {each: min(end, ends[each]) for each, end in (await consumer.end_offsets(ends)).items()}
+            await consumer.assign({each: max(end - _EARLIER_OFFSETS, 0) for each, end in ends.items()})
+            found = [
+                Record(partition.topic, None, headers=[(name, value or b"") for name, value in each.headers])
+                async for each in consumer.records(until=ends)
+            ]
+        # These edit the published names. A custom transform may have effects, so it sees no record again.
+        naming = [each for each in self.context.transforms if isinstance(each, Rename | Keep | Drop | Route)]
+        return transform_all(naming, found)[0]
 
     async def _post_notices(self) -> None:
         while self._writer.notices:

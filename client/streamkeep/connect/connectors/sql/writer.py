@@ -215,7 +215,13 @@ class Writer:
         with self._engine.begin() as connection:
             self._offsets.delete(connection, leaves_marks=self._settings.mode == "insert")
 
-    def write(self, span: Range, records: Sequence[Record]) -> None:
+    def stored_offsets(self) -> dict[tuple[str, int], int]:
+        """Return the sink's offsets by topic id and partition."""
+        with self._engine.begin() as connection:
+            return self._offsets.read_all(connection)
+
+    def write(self, span: Range, records: Sequence[Record], earlier: Sequence[Record] | None = None) -> None:
+        """Raises NeedsEarlierRecordsError, before it writes a row, if it cannot do without `earlier`."""
         topics = {record.topic for record in records}
         self.admit(topics)  # Only now are the names known that a custom transform gives.
         with self._engine.connect() as connection:
@@ -223,7 +229,7 @@ class Writer:
             with connection.begin() as changes:
                 names = sorted(set(map(self._settings.table_of, topics)))
                 try:
-                    plans = [self._plan(connection, name, records) for name in names]
+                    plans = [self._plan(connection, name, records, earlier) for name in names]
                 except NeedsAlteration:  # Any other bad record leaves no column behind.
                     changes.commit()
                     raise
@@ -262,7 +268,11 @@ class Writer:
         return missing
 
     def _plan(
-        self, connection: sa.Connection, name: str, records: Sequence[Record]
+        self,
+        connection: sa.Connection,
+        name: str,
+        records: Sequence[Record],
+        earlier: Sequence[Record] | None,
     ) -> tuple[Table, list[Run]] | None:
         """Return the description of the table `name` and the rows to write to it.
 
@@ -281,7 +291,9 @@ class Writer:
         table = self._look_up_target(connection, name)
         if self._settings.schema_registry:
             entries = self._fitted(connection, name, table, entries, records)
-        if self._settings.auto_create and self._extend(connection, name, table, entries, records):
+        if self._settings.auto_create and self._extend(
+            connection, name, table, entries, records, earlier=earlier
+        ):
             if table is None and name in self._begun:
                 self._notice_recreated(name)
             table = self._look_up_target(connection, name)
@@ -462,6 +474,8 @@ class Writer:
         table: Table | None,
         entries: Sequence[Entry],
         records: Sequence[Record],
+        *,
+        earlier: Sequence[Record] | None,
     ) -> bool:
         """Create the table or add columns to it, if the records need that. Return whether they did."""
         settings, dialect = self._settings, self._dialect(connection)
@@ -475,7 +489,7 @@ class Writer:
         if not (columns if table else rows):
             return False
         dialect.adapt_new_columns(name, columns, key)
-        if table and (gone := abandoned_columns(table, rows, [each.name for each in columns])):
+        if table and (gone := abandoned_columns(table, rows, [each.name for each in columns], earlier)):
             new, notes = columns[0].name, dialect.notes_for(name, columns)
             statements = [*_additions(connection, settings.schema, table, columns), *notes]
             # A guess among several could make the transform overwrite a column of the user's own.
