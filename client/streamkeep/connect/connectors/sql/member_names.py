@@ -122,7 +122,7 @@ def _plan(
         aliases = [each for each in changes.nested_aliases((*path, name)) if each not in taken]
         earlier = changes.earlier_names((*path, name)) if changes.earlier_names else ()
         reused = [each for each in earlier if each in types]
-        late = [each for each in changes.late_aliases((*path, name)) if each in aliases]
+        late = sorted(set(changes.late_aliases((*path, name))) - taken)
         if (stored := choose(within, [name, *aliases], reused, late) if aliases or reused else name) != name:
             names[name] = stored
         if (inner := _plan(member_type, (*path, name), _step(within, stored), changes, choose)) != _UNCHANGED:

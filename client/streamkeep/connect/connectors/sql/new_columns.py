@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
-from itertools import pairwise
+from itertools import pairwise, product
 from typing import Any, TypeAlias
 
 import msgspec
@@ -147,38 +147,45 @@ def abandoned_columns(
 
     `earlier` are some records that the sink has written, or None if they have not been read.
     """
-    written = None
+    with_defaults: dict[tuple[bytes | None, str], None] = {}
     for fields, record in rows if table.key else ():
         if "lsn" in dict(record.headers) and not fields.keys().isdisjoint(new):
-            # A large value that has not changed is absent, but its type is published.
-            filled = set(map(table.column_of, {*fields, *(published_types(record.headers) or ANY).members}))
-            unfilled = [
-                name
-                for name, column in table.columns.items()
-                if not (name in filled or name in table.key or column.is_generated)
-            ]
+            unfilled = _unfilled_columns(table, fields, record)
             # A column with a default is the user's own, unless records have filled it. But an added column
             # comes last in its table, so a new field before a known one was renamed.
             is_renamed = any(it in new and table.column_of(after) for it, after in pairwise(fields))
             if abandoned := [it for it in unfilled if is_renamed or not table.columns[it].has_default]:
                 return abandoned
-            if unfilled:
-                if earlier is None:
-                    raise NeedsEarlierRecordsError
-                written = written or _written_columns(table, [*earlier, *(each for _, each in rows)])
-                if abandoned := [it for it in unfilled if (_source_of(record), it) in written]:
-                    return abandoned
-    return []
+            with_defaults |= dict.fromkeys(product([_source_of(record)], unfilled))
+    return _once_filled(table, with_defaults, rows, earlier) if with_defaults else []
 
 
-def _written_columns(table: Table, records: Sequence[Record]) -> set[tuple[bytes | None, str | None]]:
-    """Return the columns that each captured table has filled. Several may be routed to one copy."""
+def _unfilled_columns(table: Table, fields: Fields, record: Record) -> list[str]:
+    # A large value that has not changed is absent, but its type is published.
+    filled = set(map(table.column_of, {*fields, *(published_types(record.headers) or ANY).members}))
+    return [
+        name
+        for name, column in table.columns.items()
+        if not (name in filled or name in table.key or column.is_generated)
+    ]
+
+
+def _once_filled(
+    table: Table,
+    columns: Iterable[tuple[bytes | None, str]],
+    rows: Sequence[tuple[Fields, Record]],
+    earlier: Sequence[Record] | None,
+) -> list[str]:
+    """Return the columns that their captured tables have filled. Several may be routed to one copy."""
+    if earlier is None:
+        raise NeedsEarlierRecordsError
     names = {
         (_source_of(each), name)
-        for each in records
+        for each in (*earlier, *(record for _, record in rows))
         for name in (published_types(each.headers) or ANY).members
     }
-    return {(source, table.column_of(name)) for source, name in names}
+    filled = {(source, table.column_of(name)) for source, name in names}
+    return [name for source, name in columns if (source, name) in filled]
 
 
 def _source_of(record: Record) -> bytes | None:
