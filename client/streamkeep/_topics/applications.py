@@ -43,9 +43,10 @@ class Application(NamedTuple):
     state: frozenset[str]
     """Its own topics, which belong together with its offsets."""
     dead_letters: str = ""
-    counted: frozenset[str] = frozenset()
+    counted: frozenset[str] | None = None
+    """The inputs whose records it adds up. None if its description does not say, as with 0.8.0."""
     totals: frozenset[str] = frozenset()
-    """The inputs whose records it adds up, and the outputs that have its running totals."""
+    """The outputs that have its running totals."""
 
     @property
     def topics(self) -> frozenset[str]:
@@ -85,7 +86,8 @@ async def find_applications(topics: Collection[str], read: Read) -> list[Applica
         state = _texts(about.get("internal", named)) | {about_topic(name), offsets_topic(name)}
         letters = _texts([about.get("dead_letters")])
         outputs = _texts(about.get("sinks")) | letters
-        inputs, counted, totals = (_texts(about.get(each)) for each in ("sources", "counted", "totals"))
+        inputs, totals = _texts(about.get("sources")), _texts(about.get("totals"))
+        counted = None if about.get("counted") is None else _texts(about["counted"])
         found.append(Application(name, inputs, outputs, state, "".join(letters), counted, totals))
     return found
 

@@ -181,6 +181,25 @@ def test_a_streams_application_runs_with_the_documented_rules(cluster, admin, as
     as_app("streams reset word-count --yes")
 
 
+def test_a_reset_is_refused_if_acls_may_hide_who_adds_up_its_results(admin, as_admin, as_app):
+    as_admin("acl add User:app --operation all --prefix --topic copy --group copy --transactional-id copy")
+    admin.create_topic("copy-in", partitions=1)
+    as_app("produce copy-in", text="a\n")
+    for name, steps in (
+        ("copy", "stream('copy-in', value=str).to('copy-out')"),
+        ("sums", "stream('copy-out', value=str).key_by(str.lower).count().to('sums-out')"),
+    ):
+        Path(f"{name}_app.py").write_text(
+            f"from streamkeep.streams import App\napp = App('{name}')\napp.{steps}"
+        )
+    as_app("streams run copy_app:app --until end")
+    as_admin("streams reset copy --dry-run")
+    as_admin("streams run sums_app:app --until end")
+    assert "'sums' would count" in as_admin("streams reset copy --yes", 1).stderr
+    assert "cannot tell" in as_app("streams reset copy --yes", 1).stderr
+    as_app("streams reset copy --yes --accept-repeats")
+
+
 def test_connectors_run_with_the_connect_role(as_admin, as_app):
     as_admin("acl add User:app --role connect")
     as_admin("acl add User:app --operation create,write,read --topic rows")

@@ -265,6 +265,9 @@ def lag(_invocation: Invocation, /, *, target: str, watch_s: float | None) -> No
 @click.option(
     "--drop-open-windows", is_flag=True, help="With --to-datetime, read no earlier records for open windows."
 )
+@click.option(
+    "--accept-repeats", is_flag=True, help="Reset even if another application may add up its results."
+)
 @yes_option
 @dry_run_option
 @cluster_options
@@ -278,6 +281,7 @@ def reset(
     to_datetime: str | None,
     accept_empty: bool,
     drop_open_windows: bool,
+    accept_repeats: bool,
     yes: bool,
     dry_run: bool,
 ) -> None:
@@ -294,7 +298,13 @@ def reset(
     if drop_open_windows and since_ms is None:
         raise click.UsageError("--drop-open-windows needs --to-datetime")
     name = app_name(target)
-    from streamctl.commands.streams.resetting import check_inputs, check_outputs, check_steps, check_time
+    from streamctl.commands.streams.resetting import (
+        check_inputs,
+        check_outputs,
+        check_readers,
+        check_steps,
+        check_time,
+    )
     from streamctl.connection import ask, asking
     from streamctl.reports.facts import group_facts
     from streamkeep.streams.runtime.registry import Registry
@@ -306,6 +316,8 @@ def reset(
             about, steps, since_ms=since_ms, drops_open_windows=drop_open_windows, validate_only=validate_only
         )
         if validate_only:
+            if not (steps or accept_repeats):
+                await check_readers(cluster, name, about)
             for warning in await check(cluster, about) + await check_outputs(cluster, name, about, steps):
                 note(warning)
         return topics

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
 from streamkeep import StreamkeepError
+from streamkeep._topics.hidden_topics import hides_topics
 from streamkeep.streams.runtime.earlier_results import (
     affected_outputs,
     notes_topic,
@@ -16,11 +18,13 @@ from streamkeep.streams.runtime.earlier_results import (
 )
 from streamkeep.streams.runtime.input_gaps import check_reset
 from streamkeep.streams.runtime.open_windows import skipped_topics
+from streamkeep.streams.runtime.other_applications import all_applications, refusals_of_readers
 from streamkeep.streams.runtime.rollback import StoredRecords, partition_counts
 from streamkeep.streams.topology.about import About
 from streamkeep.streams.topology.changes import time_text
 from streamkeep.streams.topology.reprocessing import incomplete_steps, stream_topics
 from streamkeep.streams.topology.reset_plan import Reset, describe_kept_results
+from streamkeep_common.errors import AuthorizationFailedError
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -74,6 +78,34 @@ async def check_time(
         )
     warnings += _window_warnings(about, since, drops_open_windows=drops_open_windows)
     return warnings + await check_inputs(cluster, name, about, since_ms)
+
+
+async def check_readers(cluster: Cluster, name: str, about: About) -> None:
+    """Raise CommandError if another application may add up the results that the next start repeats.
+
+    That start checks this too, but ACLs usually hide other applications from it. Without ACLs it is left to
+    the start, which knows whether the new program still writes these topics.
+    """
+    client, admin = cluster.client, cluster.admin
+    with suppress(AuthorizationFailedError):
+        if not await admin.list_acls():
+            return
+    # Whoever adds up running totals is wrong with or without a reset.
+    existing = await partition_counts(admin, sorted({*about.sinks} - {*about.totals}))
+    records = StoredRecords(client, name, existing)
+    if not (used := {it for it in existing if any((await records.ends(it)).values())}):
+        return
+    applications = await all_applications(client)
+    consent = f"If '{name}' will not write these results there again, add --accept-repeats."
+    if refusals := await refusals_of_readers(client, name, used, applications):
+        raise CommandError(" ".join([*(f"{fault}. {remedy}" for fault, remedy in refusals), consent]))
+    is_unreadable = any(not it.inputs for it in applications)
+    if is_unreadable or await hides_topics(admin):
+        raise CommandError(
+            f"cannot tell whether another application adds up {', '.join(sorted(used))}, and would count "
+            "repeated results again. Reset as a principal that may describe the cluster and all topics, and "
+            "read those that end in .about. If no application adds them up, add --accept-repeats."
+        )
 
 
 async def check_inputs(cluster: Cluster, name: str, about: About, since_ms: int = 0) -> list[str]:

@@ -5,7 +5,7 @@ These results have no header to stop their reader, so the applications' descript
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.applications import Application, find_applications, read_from
@@ -13,6 +13,7 @@ from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.streams.engine.recounts import counted_topics, refusals_of_replaceable_rows
 from streamkeep.streams.errors import Refusal
 from streamkeep.streams.options import Options
+from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.rollback import StoredRecords
 from streamkeep.streams.topology.consent import how_to_accept, token_for
 from streamkeep.streams.topology.graph import Graph
@@ -42,15 +43,37 @@ async def check_repeats(
     used = {it for it in graph.output_topics if any((await records.ends(it)).values())}
     if not used or (token := token_for(graph.app, "repeat")) in options.accepted:
         return []
-    readers = {it.name: it.counted for it in await all_applications(client)}
-    readers[graph.app] = frozenset(counted_topics(graph.steps) if is_whole else ())
-    return [
-        Refusal(
-            f"topic '{topic}' has results already, and application '{reader}' would count them again if "
-            "this start repeats them, as after a reset or under a new name",
-            f"Delete the topic and reset '{reader}', or write to a new topic. If this start writes other "
-            f"results, {how_to_accept(token)}.",
-        )
-        for reader, counted in readers.items()
-        for topic in sorted(used & counted)
-    ]
+    refusals = await refusals_of_readers(client, graph.app, used, await all_applications(client))
+    if is_whole:
+        refusals += [_counted_again(it, graph.app) for it in sorted(used & counted_topics(graph.steps))]
+    consent = f"If this start writes other results, {how_to_accept(token)}."
+    return [Refusal(fault, f"{remedy} {consent}") for fault, remedy in refusals]
+
+
+async def refusals_of_readers(
+    client: Client, writer: str, topics: set[str], applications: Iterable[Application]
+) -> list[tuple[str, str]]:
+    """Return a fault and its remedy for each other application that adds up one of the topics, or may."""
+    found = []
+    for reader in (it for it in applications if it.name != writer):
+        for topic in sorted(topics & reader.inputs):
+            if topic in (reader.counted or ()):
+                found.append(_counted_again(topic, reader.name))
+            elif reader.counted is None and await _may_add_up(client, reader.name):
+                fault, remedy = _counted_again(topic, reader.name, "may")
+                step = f"Start '{reader.name}' once on 0.9.0 or later, which records what it adds up."
+                found.append((fault, f"{step} If it does add up this topic: {remedy}"))
+    return found
+
+
+async def _may_add_up(client: Client, app: str) -> bool:
+    about = await Registry(client, app).about()
+    return about is not None and any(it.kind in ("window", "other") for it in about.internal.values())
+
+
+def _counted_again(topic: str, reader: str, verb: str = "would") -> tuple[str, str]:
+    return (
+        f"topic '{topic}' has results already, and application '{reader}' {verb} count them again if they "
+        "are repeated, as after a reset or under a new name",
+        f"Delete the topic and reset '{reader}', or write to a new topic.",
+    )

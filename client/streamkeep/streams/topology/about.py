@@ -227,7 +227,7 @@ class About(Struct):
     """The output topics that were added after the first start. Those of tables are filled."""
     row_outputs: dict[str, list[str]] = {}
     """The topics that `to_rows` writes, with the names of their key's columns."""
-    counted: list[str] = []
+    counted: list[str] | None = None
     totals: list[str] = []
     """These two are for other applications, as in `Application`."""
     output_origins: dict[str, OutputOrigins] = {}
