@@ -1,13 +1,18 @@
 """An application stops before it adds up repeated results, or reads a renamed column as None."""
 
+import asyncio
 import json
 
+import msgspec
 import pydantic
 import pytest
 from msgspec import Struct
 
+from streamkeep._cluster.client import Client
 from streamkeep.blocking import Admin, Producer
 from streamkeep.streams import App, TopologyError, total
+from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.topology.consent import token_for
 from tests.integration.test_streams_deployments import cluster, shop, tokens
 from tests.integration.test_streams_refusals import capture
 from tests.integration.test_streams_wrong_results import rows
@@ -127,3 +132,67 @@ def test_a_field_keeps_its_default_while_its_column_is_yet_to_come_or_dropped(sh
         capture_row(shop, **row)
         start(shop, lambda shop: shop.table(value=Buyer).to(shop.out))
         assert rows(shop) == {"a": {"country": row.get("country")}}
+
+
+def test_a_renamed_column_stops_a_table_that_is_everywhere(shop):
+    def joining(model):
+        def version(shop):
+            buyers = shop.app.table(shop.topic("customers"), key=str, value=model, everywhere=True)
+            shop.orders().join(buyers, lambda _, it: [it.country or it.land], latest=True).to(shop.out)
+
+        return version
+
+    capture_row(shop, id="1")
+    capture_row(shop, id="1", country="DE")
+    capture_row(shop, id="1", land="FR")
+    shop.send("orders", a=5)
+    accepted = [token_for(shop.topic("customers"), "copy")]  # No connector says that the copy is whole.
+    with pytest.raises(TopologyError, match=r"'country'.*'land'"):
+        start(shop, joining(Buyer), accept=accepted)
+    start(shop, joining(BothNames), accept=accepted)
+    assert rows(shop) == {"a": ["FR"]}
+
+
+def test_a_renamed_column_is_noticed_when_no_row_has_the_old_name_any_more(shop):
+    capture_row(shop, id="1", country="DE")
+    start(shop, reading(Buyer))
+    shop.trim("customers")
+    capture_row(shop, id="1", land="FR")
+    with pytest.raises(TopologyError, match=r"'country'.*'land'"):
+        start(shop, reading(Buyer))
+    shop.run(reading(BothNames))
+    assert rows(shop) == {"a": ["FR"]}
+
+
+def describe_as_earlier_release(shop, app):
+    async def work():
+        async with Client(shop.bootstrap) as client:
+            registry = Registry(client, shop.topic(app))
+            about = json.loads(msgspec.json.encode(await registry.about()))
+            del about["counted"]
+            await registry.write(b"topology", json.dumps(about).encode())
+            await registry.record(await registry.about())  # As a reset of one step does.
+
+    asyncio.run(work())
+
+
+def test_a_reader_whose_description_does_not_say_what_it_adds_up_is_not_taken_for_harmless(shop):
+    shop.send("orders", a=5)
+    start(shop, copy)
+    assert add_up(shop) == 5
+    describe_as_earlier_release(shop, "reader")
+    shop.reset()
+    with pytest.raises(TopologyError, match=r"may count(?s:.*)once on 0\.9\.0"):
+        start(shop, copy)
+    assert add_up(shop) == 5
+    with pytest.raises(TopologyError, match="would count"):
+        start(shop, copy)
+
+
+def test_such_a_reader_is_harmless_if_it_has_only_tables(shop):
+    shop.send("orders", a=5)
+    start(shop, copy)
+    add_up(shop, lambda app, it: app.table(it, key=str, value=int).group_by(lambda _: "a"))
+    describe_as_earlier_release(shop, "reader")
+    shop.reset()
+    start(shop, copy)

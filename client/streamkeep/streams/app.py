@@ -28,6 +28,7 @@ from streamkeep.streams.options import Guarantee, Options, StoreKind
 from streamkeep.streams.refusals import refusing_together
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.run import Run
+from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.times import END_OF_TIME, Duration, Instant, duration_ms, instant_ms
 from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.graph import Graph
@@ -155,6 +156,7 @@ class App:
             self._graph.global_topics[topic] = (
                 source.key if known.type == source.key.type else key_codec(bytes)
             )
+            self._graph.global_fields.setdefault(topic, set()).update(field_paths(source.value.type))
             typed, as_written = source.value.row_reader(), source.value.row_reader(uses_types=False)
             read = stored_in(topic, lambda data: as_written(data) if self._graph.inherited else typed(data))
             return Table(self._graph, source, read, (topic,), everywhere=True)

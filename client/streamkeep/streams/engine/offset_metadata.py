@@ -60,6 +60,8 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     """These two are the state of a table's `DeletionWatch`."""
     snapshot: int = 0
     """A hash that identifies the latest snapshot of which rows were read."""
+    columns: list[str] = msgspec.field(default_factory=list)
+    """The columns of the last captured row before the offset, if they are known and fit."""
     state: dict[str, tuple[str, int]] | None = None
     """The identity and the end of each changelog, by a hash of its name. Earlier releases write none."""
 

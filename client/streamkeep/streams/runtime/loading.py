@@ -5,7 +5,7 @@ date for views and global tables.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -146,10 +146,19 @@ async def headers_before(client: Client, partition: TopicPartition, offset: int)
 
 class TopicCopy:
     """An in-memory copy of the latest value of each key of a topic, which is updated in the background. Any
-    thread may read `rows`.
+    thread may read `rows`. `check_batch` may raise an error to keep a batch out, which ends the updates.
     """
 
-    def __init__(self, client: Client, topic: str, key: Codec, *, owns_client: bool = False) -> None:
+    def __init__(
+        self,
+        client: Client,
+        topic: str,
+        key: Codec,
+        *,
+        owns_client: bool = False,
+        check_batch: Callable[[ConsumedBatch], None] = lambda _: None,
+    ) -> None:
+        self._check_batch = check_batch
         self.latest = LatestRows(key.canonical)
         self.rows = self.latest.rows
         self._key = key
@@ -195,6 +204,7 @@ class TopicCopy:
                 await self._client.close()
 
     def _apply(self, batch: ConsumedBatch) -> None:
+        self._check_batch(batch)
         if batch.keys is not None:
             keys, count = list(batch.keys), self._loader.partition_count
             for index, headers in batch.headers.items():

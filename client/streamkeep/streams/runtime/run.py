@@ -27,6 +27,7 @@ from streamkeep.streams.runtime.loop_calls import on_loop, only_in_this_process
 from streamkeep.streams.runtime.misplaced_keys import MisplacedKeys
 from streamkeep.streams.runtime.postgres_topics import find_copy, wait_for_copy
 from streamkeep.streams.runtime.session import Session
+from streamkeep.streams.runtime.source_watch import ColumnWatch
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.stop_timeout import CallsOverdue, StopTimeout
 from streamkeep.streams.runtime.stopping import GRACE_S, AbandonedError, Stopping
@@ -80,7 +81,11 @@ class Run:
         self._stopping = stopping
         self._waits = Stopping(stopping, client.clock, GRACE_S)
         self._client = client
-        self._tables = {topic: TopicCopy(client, topic, key) for topic, key in graph.global_topics.items()}
+        columns = ColumnWatch(graph.app, graph.global_fields, options.accepted, is_everywhere=True)
+        self._tables = {
+            topic: TopicCopy(client, topic, key, check_batch=columns.check)
+            for topic, key in graph.global_topics.items()
+        }
         self._followed: list[TopicCopy] = []
         self._copied = set(graph.output_topics)
         """Further tables whose copy need not be awaited."""

@@ -6,14 +6,16 @@ What it knows of a partition is committed in the metadata of that partition's of
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import groupby
 
 from streamkeep._cluster.client import Client
 from streamkeep._topics.deletions import DeletionWatch
 from streamkeep.admin.admin import ClusterAdmin
 from streamkeep.consumer.member import Member
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.datatypes.declarations import TYPES_HEADER
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import compacted_end
 from streamkeep.streams.engine.columns import Headers, copy_of
@@ -34,6 +36,7 @@ from streamkeep.streams.warning_codes import WarningCode, warn
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 
 _logger = get_logger(__name__)
 
@@ -57,9 +60,8 @@ class SourceWatch:
             for topic in feeding_topics(step, unless_through=("group_by", "records"), past_maps=True):
                 self._counting.setdefault(topic, []).append(step)
         sources = (each for each in graph.steps if each.role is Role.SOURCE)
-        self._fields = {each.topic: set(field_paths(each.value.type)) for each in sources}
-        self._columns: dict[TopicPartition, set[str]] = {}
-        """The columns of the last captured row that was read."""
+        fields = {each.topic: set(field_paths(each.value.type)) for each in sources}
+        self._columns = ColumnWatch(graph.app, fields, environment.options.accepted)
         self._deletions: dict[TopicPartition, DeletionWatch] = {}
         self._snapshots: dict[TopicPartition, int] = {}
         """It has only the partitions of which records have been read."""
@@ -69,12 +71,14 @@ class SourceWatch:
         now_ms = self._client.clock.now_ms()
         for each, at in offsets.items():
             known = metadata_of(at)
-            self._columns.pop(each, None)
+            self._columns.seen.pop(each, None)
             if each in unread or not at.offset:
                 self._snapshots.pop(each, None)
                 known = OffsetMetadata(compacted_end=await self._compacted_end(each), current_ms=now_ms)
             else:
                 self._snapshots[each] = known.snapshot
+                if known.columns:
+                    self._columns.seen[each] = set(known.columns), at.offset
             if each.topic in self._tables:
                 self._deletions[each] = DeletionWatch(
                     at.offset,
@@ -90,8 +94,10 @@ class SourceWatch:
             offsets[batch.topic_partition].append(batch.offsets)
             if batch.topic_partition.topic in self._counting:
                 self._check_copies(batch)
-            if batch.headers and self._fields.get(batch.topic_partition.topic):
-                await self._check_columns(batch)
+            if self._columns.needs_earlier_row(batch):
+                headers = await headers_before(self._client, batch.topic_partition, batch.offsets[0])
+                self._columns.seen[batch.topic_partition] = _columns_of(headers), batch.offsets[0]
+            self._columns.check(batch)
         for each, watch in self._deletions.items():
             if each in wanted and each in polled.positions:
                 position, lag = polled.positions[each]
@@ -106,7 +112,11 @@ class SourceWatch:
         """Return the offsets with the metadata from which `begin` continues."""
         result = dict(offsets)
         for each, at in offsets.items():
-            fields = {"snapshot": self._snapshots.get(each, 0)}
+            fields: dict[str, object] = {"snapshot": self._snapshots.get(each, 0)}
+            columns, since = self._columns.seen.get(each, (set(), 0))
+            # Polls run ahead of commits. The names may fill the metadata only to half of its limit.
+            if since <= at.offset and len(at.metadata) + len(ascii(columns)) < MAX_OFFSET_METADATA_BYTES // 2:
+                fields["columns"] = sorted(columns)
             if (watch := self._deletions.get(each)) is not None:
                 fields |= {"compacted_end": watch.compacted_end, "current_ms": watch.written(at.offset)}
             if any(fields.values()):
@@ -133,29 +143,6 @@ class SourceWatch:
                 self._app,
             )
 
-    async def _check_columns(self, batch: ConsumedBatch) -> None:
-        """Stop before a field gets its default in every row, because its column has another name now."""
-        name, columns = batch.topic_partition, _columns_of(batch.headers.get(len(batch) - 1, ()))
-        if not columns or columns == self._columns.get(name):
-            return
-        fields, earlier = self._fields[name.topic], [_columns_of(batch.headers.get(0, ()))]
-        if name in self._columns:
-            earlier.append(self._columns[name])
-        elif batch.offsets[0] and not fields <= columns:
-            earlier.append(_columns_of(await headers_before(self._client, name, batch.offsets[0])))
-        for before in earlier:
-            gone, new = sorted(fields & before - columns), columns - before
-            token = token_for(self._app, name.topic, gone)
-            is_renamed = new - fields and len(gone) > len(new & fields)
-            if is_renamed and token not in self._environment.options.accepted:
-                raise TopologyError(
-                    f"the rows of '{name.topic}' have lost the columns {gone}, which the program reads, and "
-                    f"gained {sorted(new - fields)}, which it does not",
-                    advice="Give the stream's or table's value= a field with a default for each of the two "
-                    f"names, and use the one that is set. If nothing was renamed, {how_to_accept(token)}.",
-                )
-        self._columns[name] = columns
-
     def _check_copies(self, batch: ConsumedBatch) -> None:
         name = batch.topic_partition
         for index, headers in batch.headers.items():
@@ -180,6 +167,66 @@ class SourceWatch:
                     step.declared_at,
                 )
                 for step in self._counting[partition.topic]
+            )
+
+
+class ColumnWatch:
+    """Stops before a field gets its default in every row, because its column has another name now."""
+
+    def __init__(
+        self,
+        app: str,
+        fields: Mapping[str, set[str]],
+        accepted: Container[str],
+        *,
+        is_everywhere: bool = False,
+    ) -> None:
+        self._app, self._fields, self._accepted = app, fields, accepted
+        self._is_everywhere = is_everywhere
+        self.seen: dict[TopicPartition, tuple[set[str], int]] = {}
+        """The columns of the last captured row that was read, and an offset after a row that has them."""
+
+    def needs_earlier_row(self, batch: ConsumedBatch) -> bool:
+        name = batch.topic_partition
+        found = () if name in self.seen else self._columns_in(batch)
+        return any(self._fields[name.topic] - columns for columns in found) and batch.offsets[0] > 0
+
+    def check(self, batch: ConsumedBatch) -> None:
+        name = batch.topic_partition
+        for columns in self._columns_in(batch):
+            if columns != (before := self.seen.get(name, (set(), 0))[0]):
+                self._compare(name.topic, before, columns)
+                self.seen[name] = columns, batch.offsets[-1] + 1
+
+    def _columns_in(self, batch: ConsumedBatch) -> list[set[str]]:
+        """Return the columns of a batch's first and last row. A table that is everywhere reads its whole
+        history at each start, so there every change counts. A deletion names no columns."""
+        if not (batch.headers and self._fields.get(batch.topic_partition.topic)):
+            return []
+
+        def rows(indexes: Iterable[int]) -> Iterator[Headers]:
+            return (batch.headers.get(it, ()) for it in indexes if batch.values[it] is not None)
+
+        indexes = range(len(batch))
+        if self._is_everywhere:
+            chosen = [next(same) for _, same in groupby(rows(indexes), lambda it: dict(it).get(TYPES_HEADER))]
+        else:
+            chosen = [next(rows(indexes), ()), next(rows(reversed(indexes)), ())]
+        return list(filter(None, map(_columns_of, chosen)))
+
+    def _compare(self, topic: str, before: set[str], columns: set[str]) -> None:
+        fields = self._fields[topic]
+        gone, new = sorted(fields & before - columns), columns - before
+        token = token_for(self._app, topic, gone)
+        if new - fields and len(gone) > len(new & fields) and token not in self._accepted:
+            keep = (
+                " Keep that option, because every start reads this table anew." if self._is_everywhere else ""
+            )
+            raise TopologyError(
+                f"the rows of '{topic}' have lost the columns {gone}, which the program reads, and "
+                f"gained {sorted(new - fields)}, which it does not",
+                advice="Give the stream's or table's value= a field with a default for each of the two "
+                f"names, and use the one that is set. If nothing was renamed, {how_to_accept(token)}.{keep}",
             )
 
 

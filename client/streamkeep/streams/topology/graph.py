@@ -25,6 +25,8 @@ class Graph:
         self.steps: list[Step] = []
         self.global_topics: dict[str, Codec] = {}
         """The topics of the tables with `everywhere=True`, and the codecs of their keys."""
+        self.global_fields: dict[str, set[str]] = {}
+        """The fields that the program declares for the values of those tables."""
         self.inherited: set[str] = set()
         """While the application runs, the topics of its planned steps that have `Step.is_inherited`."""
         self.source_lines: dict[str, str] = {}

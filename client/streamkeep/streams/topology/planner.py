@@ -98,6 +98,7 @@ class _Planner:
         self._feeds_state = {each for step in stored for each in step.upstream()}
         self.graph = Graph(declared.app)
         self.graph.global_topics = declared.global_topics
+        self.graph.global_fields = declared.global_fields
         self.graph.source_lines = declared.source_lines
         self.graph.refusals = list(declared.refusals)
         self._planned: dict[Step, Step] = {}
