@@ -13,6 +13,7 @@ from streamkeep.backup import Archive, create_backup, open_bucket, restore_backu
 from tests.compat.write_data import pack
 from tests.compat.write_tier import CENTURY_MS
 from tests.support.processes.cluster import Cluster
+from tests.support.waiting import until
 
 TOPIC, BEFORE_THE_LOSS, AFTER_THE_RESTORE = "orders", b"before the loss", b"after the restore"
 USER = "shop"
@@ -44,6 +45,7 @@ async def run_the_successor(folder, url):
         await admin.enable_tier(url, delete_delay_ms=CENTURY_MS, backup_interval_ms=BACKUP_INTERVAL_MS)
         await admin.alter_topic_settings(TOPIC, set={"tier": "on"})
         await send_and_back_up(client, AFTER_THE_RESTORE)
+        await until(lambda: any(folder.glob(f"broker-1/{TOPIC}-*/origin")))  # A timer writes it.
 
 
 async def write(release, folder):
