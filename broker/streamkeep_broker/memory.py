@@ -6,7 +6,7 @@ from streamkeep_common.limits import MIB
 from streamkeep_common.settings import BrokerSettings
 
 OWN_BYTES = 128 * MIB
-"""A broker with up to 5,000 replicas, before any request."""
+"""A broker with up to 4,000 replicas, before any request."""
 
 REQUEST_COPIES = 3
 """A request in flight is held as it was received, as it was parsed, and on its way to the followers."""
