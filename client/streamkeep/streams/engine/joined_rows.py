@@ -6,6 +6,7 @@ All are stored as arrays. Earlier releases ignore the fields that were added at 
 from __future__ import annotations
 
 from enum import Enum, Flag, auto
+from functools import cache
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -159,6 +160,7 @@ class JoinedRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=Fal
         return self.left is None and self.waiting is None and self.pending is None and not self.is_withdrawn
 
 
+@cache  # It is asked whenever a row is stored.
 def is_transition(before: State, event: Event, after: State) -> bool:
     return any(event is each and before in old and after in new for old, each, new in TRANSITIONS)
 

@@ -66,8 +66,11 @@ class Operator:
 
     def awaits_correction(self, key: bytes) -> bool:
         """Return whether an earlier foreign-key join has yet to bring a row up to this program's version."""
-        tables = (each for each in self.step.inputs if has_foreign_key_join(each))
-        return any(self.context.operators[each].awaits_correction(key) for each in tables)
+        return any(self.context.operators[each].awaits_correction(key) for each in self._joined_inputs)
+
+    @cached_property
+    def _joined_inputs(self) -> list[Step]:
+        return [each for each in self.step.inputs if has_foreign_key_join(each)]
 
     def on_time(self, time: int) -> None:
         """Emit the results that are due now that event time has reached `time`."""
