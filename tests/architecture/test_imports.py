@@ -29,7 +29,6 @@ IMPURE = (
     "streamkeep_common.tasks.",
 )
 HARMLESS = {
-    "os.path.commonprefix",  # it compares strings
     "streamkeep_common.seams.Clock",  # only a type: the caller passes the clock
     "streamkeep_common.seams.FileSystemSpace",
     "streamkeep_common.seams.bucket.is_object_name",

@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from os.path import commonprefix
 from typing import NamedTuple
+
+from streamctl.console.prefixes import common_prefix
 
 NODE_WIDTH, NODE_HEIGHT = 168, 56
 _COLUMN_WIDTH, _ROW_HEIGHT, _MARGIN = 196, 80, 8
@@ -88,7 +89,7 @@ def short_labels(names: Collection[str], prefix: str) -> dict[str, str]:
         rivals = [each for each in whole.values() if each != text and each[-kept:] == text[-kept:]]
         if not rivals:
             return "…" + text[-kept:]
-        alike = max(len(commonprefix([text, each])) for each in rivals)  # noqa: RUF071 - these are no paths
+        alike = max(len(common_prefix([text, each])) for each in rivals)
         start = alike - kept // 2
         return text[:kept] + "…" if start <= 0 else f"…{text[start : start + kept - 1]}…"
 

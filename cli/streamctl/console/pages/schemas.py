@@ -6,12 +6,12 @@ import asyncio
 import json
 from collections.abc import Callable
 from dataclasses import replace
-from os.path import commonprefix
 from typing import TYPE_CHECKING, TypeVar
 
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.listing import MISSING, Grid, Shown, listing, url
+from streamctl.console.prefixes import common_prefix
 from streamctl.console.previews import shown_field
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.subjects import May, require, require_read, subject_access
@@ -184,7 +184,7 @@ def _subjects(visit: Visit, registry: RegistryAdmin, may: May) -> Values:
     page = visit.listing(Grid(("SUBJECT",), [(each,) for each in names if wanted in each.casefold()]))
     # A subject that the registry's list lacks costs a request, so only the rows of this page are filled in.
     shown = [name.text for (name,) in page.rows]
-    prefix = commonprefix(shown)  # noqa: RUF071 - subjects are not paths
+    prefix = common_prefix(shown)
     latest = registry.all_versions(deleted=False, latest_only=True, prefix=prefix) if shown else {}
     listed = {each.subject: each for each in latest.values()}
     table = listing(Grid(_COLUMNS, list(map(row, shown)), ("ID", "STATE")), "", {})
